@@ -6,6 +6,7 @@
 pub mod assignment;
 pub mod connection;
 pub mod consume_queue;
+pub mod controller;
 pub mod data_version;
 pub mod epochs;
 pub mod group;

@@ -11,6 +11,7 @@
 pub mod broker_admin;
 pub mod client;
 pub mod container;
+pub mod controller;
 pub mod group_admin;
 pub mod namesrv;
 pub mod offset;
