@@ -128,7 +128,7 @@ fn nobody_knows_a_floor_above() {
 fn no_part_of_a_broker_names_another() {
     const PARTS: [&str; 5] = ["answers", "catalogue", "clients", "consumption", "schedule"];
     /// What all of them may look at.
-    const SHARED: [&str; 4] = ["action", "changes", "error", "turn"];
+    const SHARED: [&str; 6] = ["action", "changes", "error", "event", "scan", "turn"];
     let mut wrong = Vec::new();
     for part in PARTS {
         for source in sources(&format!("src/broker/{part}")) {

@@ -21,6 +21,7 @@ use super::group::Presence;
 use super::requests::query::Query;
 use super::requests::reply::Reply;
 use super::role::joining::Question;
+use super::scan::Scan;
 use super::upstream::Upstream;
 
 /// A request that still waits for its answer. The actor keeps the reply slot under this number.
@@ -71,6 +72,8 @@ pub enum Action {
         /// The first unit to read.
         from: QueueOffset,
     },
+    /// Read the store for a part of the broker; comes back as the event that the scan makes.
+    Scan(Arc<dyn Scan>),
     /// Find the offsets of a time in several queues; comes back as `Event::OffsetsFound`.
     FindOffsets {
         /// The search.

@@ -55,6 +55,7 @@ pub mod replicas;
 pub mod requests;
 mod role;
 mod saving;
+pub mod scan;
 pub mod schedule;
 pub mod snapshot;
 pub mod stages;

@@ -22,6 +22,7 @@ use super::consumption::pending_pulls::Pull;
 use super::error::Error;
 use super::event::{DelayedUnit, Event, Pulled};
 use super::requests::{pull, query::Query};
+use super::scan::Scan;
 use super::schedule::delay::queue_of;
 use crate::protocol::headers::offset::Boundary;
 use crate::protocol::ids::PhysicalOffset;
@@ -159,6 +160,16 @@ impl Readers {
             let units = readers.read(move |view, patience| delayed_units(view, level, from, patience)).await;
             let units = units.map_err(|error| error.to_string());
             readers.report(Inbound::Event(Event::DelayedRead { level, from, units })).await;
+        });
+    }
+
+    /// Reads for a part of the broker.
+    pub(super) fn scan(&self, scan: Arc<dyn Scan>) {
+        let readers = self.clone();
+        self.spawn(async move {
+            let wanted = Arc::clone(&scan);
+            let event = readers.read(move |view, patience| wanted.read(view, patience)).await;
+            readers.report(Inbound::Event(event.unwrap_or_else(|error| scan.failed(error.to_string())))).await;
         });
     }
 

@@ -347,6 +347,7 @@ impl Surroundings<'_> {
                 let units = readers::delayed_units(view, level, from, patience).map_err(|error| error.to_string());
                 Event::DelayedRead { level, from, units }
             }
+            Action::Scan(scan) => scan.run(view),
             Action::FindOffsets { search } => {
                 let offsets = readers::offsets_of_time(view, &search, patience).map_err(|error| error.to_string());
                 Event::OffsetsFound { search, offsets }

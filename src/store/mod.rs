@@ -62,6 +62,7 @@ mod recovery;
 mod reserve;
 mod retention;
 mod role;
+mod run;
 mod shared;
 #[expect(clippy::module_inception, reason = "the folder's main type has its own file")]
 mod store;
@@ -81,5 +82,6 @@ pub use log::Patience;
 pub use options::{Commits, Options};
 pub use read::{Batch, GetStatus, Read, ReadRequest};
 pub use recovery::{Phase, Progress, check_log};
+pub use run::{Run, RunEntry, RunLimit};
 pub use store::{Event, Store};
 pub use view::{KeyQuery, KeyRecords, Usage, View};

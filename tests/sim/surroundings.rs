@@ -1,11 +1,13 @@
 //! What a turn of a broker asks of its surroundings, written down: the world carries it out later, loses it or lets it fail.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use mqcontainer::broker::Upstream;
 use mqcontainer::broker::action::{Action, AfterCall, AfterEscape, ConfigFile, RequestId};
 use mqcontainer::broker::core::Core;
 use mqcontainer::broker::machine::{Before, Host, Writing};
+use mqcontainer::broker::scan::Scan;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::{PhysicalOffset, QueueOffset};
 use mqcontainer::store::{Job, View};
@@ -45,6 +47,7 @@ pub struct Wishes {
     pub calls: Vec<Call>,
     /// Delay levels that want to be read, from where on.
     pub reads: Vec<(usize, QueueOffset)>,
+    pub scans: Vec<Arc<dyn Scan>>,
     /// What other masters are to store.
     pub escapes: Vec<(Vec<u8>, AfterEscape)>,
     pub follows: Option<Upstream>,
@@ -62,6 +65,7 @@ impl Wishes {
             files: Vec::new(),
             calls: Vec::new(),
             reads: Vec::new(),
+            scans: Vec::new(),
             escapes: Vec::new(),
             follows: None,
             appended: Vec::new(),
@@ -101,6 +105,7 @@ impl Host for Wishes {
                 self.calls.push(Call { to: None, command, timeout_millis: 10_000, then });
             }
             Action::ReadDelayed { level, from } => self.reads.push((level, from)),
+            Action::Scan(scan) => self.scans.push(scan),
             Action::Escape { message, then, .. } => self.escapes.push((message.body.to_vec(), then)),
             Action::Follow(upstream) => self.follows = Some(upstream),
             // Nobody pulls here, and nobody looks at what NameServers and clients are told.

@@ -59,6 +59,7 @@ impl Host for Shell {
             }
             Action::ReadRecord { at, then } => self.parts.readers.record(at, then),
             Action::ReadDelayed { level, from } => self.parts.readers.delayed(level, from),
+            Action::Scan(scan) => self.parts.readers.scan(scan),
             Action::FindOffsets { search } => self.parts.readers.find_offsets(search),
             Action::Push { to, command } => self.push(to, command),
             Action::Call { to, command, then } => self.call(to, command, then),

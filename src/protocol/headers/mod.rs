@@ -21,6 +21,7 @@ pub mod send;
 pub mod slave;
 pub mod stats_admin;
 pub mod topic_admin;
+pub mod transaction;
 
 use super::command::ExtFields;
 use super::ids::{BrokerId, Millis, PhysicalOffset, QueueId, QueueOffset};

@@ -94,6 +94,10 @@ impl World {
             let takes = self.read_takes();
             self.happens(takes, Happening::ReadDelayed { member, life, level, from });
         }
+        for scan in outcome.scans {
+            let takes = self.read_takes();
+            self.happens(takes, Happening::Scan { member, life, scan });
+        }
         outcome.calls.into_iter().for_each(|call| self.call(member, life, call));
         if outcome.finds_source {
             let source = self.nodes[member].life.as_ref().and_then(|living| living.source);

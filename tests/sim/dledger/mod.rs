@@ -46,6 +46,7 @@ use std::sync::Arc;
 use mqcontainer::broker::consumption::pending_pulls::Pull;
 use mqcontainer::broker::event::Event;
 use mqcontainer::broker::machine::Input;
+use mqcontainer::broker::scan::Scan;
 use mqcontainer::config::Broker;
 use mqcontainer::env::Disk as _;
 use mqcontainer::protocol::command::Command;
@@ -135,6 +136,12 @@ enum Happening {
         life: u64,
         level: usize,
         from: QueueOffset,
+    },
+    /// A broker reads its store for itself.
+    Scan {
+        member: usize,
+        life: u64,
+        scan: Arc<dyn Scan>,
     },
     /// A request of a member comes to another one.
     Called {
@@ -406,6 +413,12 @@ impl World {
         self.delays.is_empty() && !self.is_replacing() && !self.leads_with_damage()
     }
 
+    fn scan(&mut self, member: usize, scan: &dyn Scan) {
+        let Some(living) = &self.nodes[member].life else { return };
+        let event = scan.run(&living.machine.store.view());
+        self.hand(member, Input::Event(event));
+    }
+
     /// Whom it happens to, if that is one member.
     fn target(&self, happening: &Happening) -> Option<usize> {
         match happening {
@@ -417,6 +430,7 @@ impl World {
             | Happening::News { member, .. }
             | Happening::Gone { member, .. }
             | Happening::Read { member, .. }
+            | Happening::Scan { member, .. }
             | Happening::ReadDelayed { member, .. } => Some(*member),
             Happening::Envelope { to, .. } | Happening::Called { to, .. } => Some(*to),
             Happening::Carried { link, to_leader, .. } => {
@@ -463,6 +477,7 @@ impl World {
             Happening::ReadDelayed { member, life, level, from } if self.is_life(member, life) => {
                 self.read_delayed(member, level, from);
             }
+            Happening::Scan { member, life, scan } if self.is_life(member, life) => self.scan(member, &*scan),
             Happening::Called { to, command, asked } => {
                 let is_there = self.ask(to, command, asked.clone());
                 if !is_there {

@@ -10,6 +10,7 @@ use mqcontainer::broker::consumption::pending_pulls::Pull;
 use mqcontainer::broker::core::Core;
 use mqcontainer::broker::event::Event;
 use mqcontainer::broker::machine::{Before, Host, Input, Writing};
+use mqcontainer::broker::scan::Scan;
 use mqcontainer::config::Broker;
 use mqcontainer::env::Disk;
 use mqcontainer::protocol::command::Command;
@@ -76,6 +77,7 @@ pub struct Outcome {
     pub envelopes: Vec<(MemberId, Message)>,
     pub pulls: Vec<Pull>,
     pub reads: Vec<(usize, QueueOffset)>,
+    pub scans: Vec<Arc<dyn Scan>>,
     pub calls: Vec<Call>,
     target: Target,
     source: Option<usize>,
@@ -119,6 +121,7 @@ impl Host for Outcome {
             }
             Action::Pull { pull } => self.pulls.push(*pull),
             Action::ReadDelayed { level, from } => self.reads.push((level, from)),
+            Action::Scan(scan) => self.scans.push(scan),
             Action::AskSource { command, then } => self.calls.push(Call { to: self.source, command, then }),
             _ => {}
         }
@@ -152,6 +155,7 @@ impl Outcome {
             envelopes: Vec::new(),
             pulls: Vec::new(),
             reads: Vec::new(),
+            scans: Vec::new(),
             calls: Vec::new(),
             target: life.target,
             source: life.source,

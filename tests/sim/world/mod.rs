@@ -18,12 +18,14 @@ mod replacing;
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use mqcontainer::broker::Presence;
 use mqcontainer::broker::action::AfterEscape;
 use mqcontainer::broker::event::Event;
 use mqcontainer::broker::machine::Input;
+use mqcontainer::broker::scan::Scan;
 use mqcontainer::config::FlushDiskType;
 use mqcontainer::env::{Disk, OpenMode};
 use mqcontainer::protocol::command::Command;
@@ -92,6 +94,12 @@ enum Happening {
         life: u64,
         level: usize,
         from: QueueOffset,
+    },
+    /// A broker reads its store for itself.
+    Scan {
+        member: usize,
+        life: u64,
+        scan: Arc<dyn Scan>,
     },
     /// Another master has stored a message, or has not answered.
     Escaped {
@@ -384,6 +392,7 @@ impl World {
             Happening::Arrive { link, way, message } => self.arrive(link, way, message),
             Happening::Linked { member, life, news } => self.hear(member, life, Input::Link(news)),
             Happening::ReadDelayed { member, life, level, from } => self.read_delayed(member, life, (level, from)),
+            Happening::Scan { member, life, scan } => self.scan(member, life, &*scan),
             Happening::Escaped { member, life, then, result } => {
                 self.hear(member, life, Input::Event(Event::Escaped { then, result }))
             }
@@ -496,6 +505,14 @@ impl World {
         Ok(())
     }
 
+    fn scan(&mut self, member: usize, life: u64, scan: &dyn Scan) -> Result<(), String> {
+        let Some(living) = self.members[member].life.as_ref().filter(|living| living.number == life) else {
+            return Ok(());
+        };
+        let event = scan.run(&living.machine.store.view());
+        self.hear(member, life, Input::Event(event))
+    }
+
     /// Jobs and files wait for the pool, questions and answers go to others.
     fn carry_out(&mut self, member: usize, life: u64, wishes: Wishes) -> Result<(), String> {
         for escaped in wishes.escapes {
@@ -504,6 +521,10 @@ impl World {
         for (level, from) in wishes.reads {
             let takes = i64::try_from(self.pool.below(5)).unwrap();
             self.happens(takes, Happening::ReadDelayed { member, life, level, from });
+        }
+        for scan in wishes.scans {
+            let takes = i64::try_from(self.pool.below(5)).unwrap();
+            self.happens(takes, Happening::Scan { member, life, scan });
         }
         for job in wishes.jobs {
             let delay = if self.pool.percent(10) { self.pool.below(300) } else { self.pool.below(10) };

@@ -1,0 +1,28 @@
+//! Reads of the store that a part of the broker wants for itself.
+//!
+//! ```text
+//! part --Action::Scan--> a reader: page cache, then the I/O pool --one Event--> a later turn
+//! ```
+
+use std::fmt::Debug;
+
+use crate::store::{Patience, ReadError, View};
+
+use super::event::Event;
+
+/// A read beside the turn. Scans may overtake each other, and end after the broker's role has changed.
+pub trait Scan: Debug + Send + Sync {
+    /// Reads, and says what the core is to hear. After [`ReadError::WouldBlock`] it is called again, with patience.
+    ///
+    /// # Errors
+    /// [`ReadError`].
+    fn read(&self, view: &View, patience: Patience) -> Result<Event, ReadError>;
+
+    /// What the core hears when the read has failed.
+    fn failed(&self, reason: String) -> Event;
+
+    /// Reads on the caller's thread, however long it takes.
+    fn run(&self, view: &View) -> Event {
+        self.read(view, Patience::MayBlock).unwrap_or_else(|error| self.failed(error.to_string()))
+    }
+}
