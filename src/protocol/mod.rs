@@ -21,6 +21,7 @@ pub mod ids;
 pub mod java_hash;
 pub mod json;
 pub mod message_id;
+pub mod pop;
 pub mod properties;
 pub mod properties_text;
 pub mod raft;

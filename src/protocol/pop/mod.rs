@@ -1,0 +1,38 @@
+//! The texts by which a popped message is named until it is acknowledged (Java: `ExtraInfoUtil`, `KeyBuilder`).
+//!
+//! ```text
+//! broker: OffsetInfos --PopResponse--> consumer: Receipts --for each record--> Handle --extraInfo of an ack--> broker
+//! ```
+//!
+//! Invariant: what is written is read back the same.
+
+mod handle;
+mod receipts;
+#[cfg(test)]
+mod tests;
+
+pub use handle::{Handle, Source};
+pub use receipts::{OffsetInfos, Receipts};
+
+use super::ids::QueueId;
+
+/// Messages of one pop: a checkpoint has a bit for each.
+pub const BATCH_MAX: usize = 32;
+
+/// The revive queue that the handles of an ordered pop name. There is no such queue.
+pub const ORDERED_REVIVE_QUEUE: QueueId = QueueId(999);
+
+/// A handle, or a field of a pop's answer, that cannot be read.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{field} is {text:?}, expected {expected}")]
+pub struct ReceiptError {
+    field: &'static str,
+    text: String,
+    expected: &'static str,
+}
+
+impl ReceiptError {
+    fn new(field: &'static str, text: &str, expected: &'static str) -> ReceiptError {
+        ReceiptError { field, text: text.chars().take(128).collect(), expected }
+    }
+}

@@ -1,0 +1,129 @@
+//! `startOffsetInfo`, `msgOffsetInfo` and `orderCountInfo` of a pop's answer: entries of `flag key value` with `;` between them.
+
+use super::{Handle, ReceiptError, Source};
+use crate::protocol::headers::pop::PopResponse;
+use crate::protocol::ids::{QueueId, QueueOffset};
+
+/// The three texts while a broker writes them. A queue is added once.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct OffsetInfos {
+    /// `startOffsetInfo`.
+    pub starts: String,
+    /// `msgOffsetInfo`.
+    pub offsets: String,
+    /// `orderCountInfo`.
+    pub order_counts: String,
+}
+
+impl OffsetInfos {
+    /// The messages at `offsets` are given out, under a checkpoint that begins at `start`.
+    pub fn add(&mut self, source: Source, queue: QueueId, start: QueueOffset, offsets: &[QueueOffset]) {
+        begin_entry(&mut self.starts, source, " ", queue);
+        push_number(&mut self.starts, " ", start.0);
+        begin_entry(&mut self.offsets, source, " ", queue);
+        for (index, offset) in offsets.iter().enumerate() {
+            push_number(&mut self.offsets, if index == 0 { " " } else { "," }, offset.0);
+        }
+    }
+
+    /// How often each message of an ordered pop was given out before. Old clients read only the queue's count, the least of them.
+    pub fn add_order_counts(&mut self, source: Source, queue: QueueId, counts: &[(QueueOffset, i32)]) {
+        for (offset, count) in counts.iter().filter(|(_, count)| *count > 0) {
+            begin_entry(&mut self.order_counts, source, " qo", queue);
+            push_number(&mut self.order_counts, "%", offset.0);
+            push_number(&mut self.order_counts, " ", *count);
+        }
+        begin_entry(&mut self.order_counts, source, " ", queue);
+        push_number(&mut self.order_counts, " ", counts.iter().map(|(_, count)| *count).min().unwrap_or(0));
+    }
+}
+
+fn begin_entry(text: &mut String, source: Source, before_queue: &str, queue: QueueId) {
+    if !text.is_empty() {
+        text.push(';');
+    }
+    text.push_str(source.flag());
+    push_number(text, before_queue, queue.0);
+}
+
+fn push_number(text: &mut String, before: &str, number: impl itoa::Integer) {
+    text.push_str(before);
+    text.push_str(itoa::Buffer::new().format(number));
+}
+
+/// A pop's answer as a consumer reads it.
+///
+/// A record of a retry topic may come under the name of the topic that was popped; then its property `POP_CK` is its handle.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Receipts<'a> {
+    /// What all handles have in common.
+    shared: Handle<'a>,
+    starts: Vec<Entry<QueueOffset>>,
+    offsets: Vec<Entry<Vec<QueueOffset>>>,
+    order_counts: Vec<Entry<i32>>,
+}
+
+/// A queue, or one message of it.
+type Key = (Source, QueueId, Option<QueueOffset>);
+type Entry<V> = (Key, V);
+
+impl<'a> Receipts<'a> {
+    /// Reads the answer that came from the broker `broker_name`.
+    ///
+    /// # Errors
+    /// One of the three texts has another form.
+    pub fn read(answer: &PopResponse<'_>, broker_name: &'a str) -> Result<Receipts<'a>, ReceiptError> {
+        let offset = |text: &str| text.parse().ok().map(QueueOffset);
+        let PopResponse { pop_time, invisible_time, revive_qid: revive_queue, .. } = *answer;
+        Ok(Receipts {
+            shared: Handle { pop_time, invisible_time, revive_queue, broker_name, ..Handle::default() },
+            starts: entries("startOffsetInfo", answer.start_offset_info, offset)?,
+            offsets: entries("msgOffsetInfo", answer.msg_offset_info, |list| list.split(',').map(offset).collect())?,
+            order_counts: entries("orderCountInfo", answer.order_count_info, |count| count.parse().ok())?,
+        })
+    }
+
+    /// The handle of the record with this topic, queue and offset; `None` if the answer does not name its queue.
+    #[must_use]
+    pub fn handle(&self, stored_in: &str, queue: QueueId, offset: QueueOffset) -> Option<Handle<'a>> {
+        let source = Source::of(stored_in);
+        let start = *find(&self.starts, (source, queue, None))?;
+        Some(Handle { start, source, queue, offset, ..self.shared })
+    }
+
+    /// The offsets that were given out of a queue.
+    #[must_use]
+    pub fn offsets(&self, source: Source, queue: QueueId) -> &[QueueOffset] {
+        find(&self.offsets, (source, queue, None)).map_or(&[], Vec::as_slice)
+    }
+
+    /// How often an ordered pop has given the message out before; above 0 it stands for the record's `reconsumeTimes`.
+    #[must_use]
+    pub fn order_count(&self, handle: &Handle<'_>) -> i32 {
+        let count = |offset| find(&self.order_counts, (handle.source, handle.queue, offset)).copied();
+        count(Some(handle.offset)).or_else(|| count(None)).unwrap_or(0)
+    }
+}
+
+fn find<V>(entries: &[Entry<V>], wanted: Key) -> Option<&V> {
+    entries.iter().find(|(key, _)| *key == wanted).map(|(_, value)| value)
+}
+
+fn entries<V>(
+    field: &'static str,
+    text: Option<&str>,
+    value: impl Fn(&str) -> Option<V>,
+) -> Result<Vec<Entry<V>>, ReceiptError> {
+    let read = |entry: &str| {
+        let (flag, rest) = entry.split_once(' ')?;
+        let (key, rest) = rest.split_once(' ')?;
+        let (queue, offset) = match key.strip_prefix("qo").and_then(|key| key.split_once('%')) {
+            Some((queue, offset)) => (queue, Some(QueueOffset(offset.parse().ok()?))),
+            None => (key, None),
+        };
+        Some(((Source::of_flag(flag)?, QueueId(queue.parse().ok()?), offset), value(rest)?))
+    };
+    let wrong = |entry| ReceiptError::new(field, entry, "a retry flag, a queue and numbers");
+    text.unwrap_or_default().split_terminator(';').map(|entry| read(entry).ok_or_else(|| wrong(entry))).collect()
+}
