@@ -13,6 +13,7 @@ pub mod client;
 pub mod container;
 pub mod controller;
 pub mod group_admin;
+pub mod lease;
 pub mod namesrv;
 pub mod offset;
 pub mod pop;
