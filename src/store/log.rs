@@ -10,8 +10,8 @@
 //! Because there are no holes, two numbers describe it, and readers need no lock.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 
@@ -47,6 +47,8 @@ pub(super) struct Log {
     cuts: AtomicU64,
     /// The damaged record that was told of last.
     damaged: AtomicI64,
+    /// Start of the newest file that was made; held while one is made.
+    made: Mutex<Option<i64>>,
     /// What was written last.
     pub(super) newest: Newest,
 }
@@ -56,7 +58,17 @@ impl Log {
         assert!(first <= written, "the log begins before it ends");
         let (first, written, damaged) = (AtomicI64::new(first), AtomicI64::new(written), AtomicI64::new(-1));
         let newest = Newest::default();
-        Log { files, dir, segment_bytes, first, written, cuts: AtomicU64::new(0), damaged, newest }
+        Log {
+            files,
+            dir,
+            segment_bytes,
+            first,
+            written,
+            cuts: AtomicU64::new(0),
+            damaged,
+            made: Mutex::default(),
+            newest,
+        }
     }
 
     /// The oldest byte there is.
@@ -120,12 +132,20 @@ impl Log {
 
     /// Makes the file that starts at `base`, and makes its name and length durable: a crash must not leave a later file
     /// without this one.
+    ///
+    /// The writer and the job that prepares the next file may both come here, and only the first one syncs. The kernel reports lost pages once,
+    /// so a later sync would take that report away from the flush that answers producers.
     pub(super) fn create(&self, base: i64) -> Result<Arc<dyn File>, Error> {
+        let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
+        if *made >= Some(base) {
+            return self.open(base);
+        }
         let len = u64::try_from(self.segment_bytes).unwrap_or(0);
         let path = self.path_of(base);
         let file = self.files.get(FileId::Segment(base), &path, OpenMode::Create { len })?;
         file.sync().map_err(Error::io("sync", &path))?;
         self.files.sync_dir(&self.dir)?;
+        *made = Some(base);
         Ok(file)
     }
 
@@ -137,6 +157,7 @@ impl Log {
     /// Deletes the file that starts at `base`, durably: of several that go, none may be there after a loss of power that has a hole beside it. A
     /// missing one is no error.
     pub(super) fn remove(&self, base: i64) -> Result<(), Error> {
+        self.made.lock().unwrap_or_else(PoisonError::into_inner).take_if(|made| *made == base);
         self.files.remove(FileId::Segment(base), &self.path_of(base))?;
         self.files.sync_dir(&self.dir)
     }

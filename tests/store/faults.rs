@@ -43,6 +43,28 @@ fn a_failed_sync_ends_all_writing_and_is_not_retried() {
     world.check();
 }
 
+/// The writer has not waited for the job that was to make its file.
+#[test]
+fn a_late_job_that_makes_a_file_hides_no_failed_sync_from_producers() {
+    let mut world = World::new(1, FlushDiskType::Sync);
+    world.append_one("t", 0, 3_000).unwrap();
+    world.settle();
+    world.append_one("t", 0, 3_000).unwrap();
+    world.collect_jobs();
+    let late: Vec<_> = world.outstanding.extract_if(.., |job| job.device().is_none()).collect();
+    assert!(!late.is_empty(), "the next file is wanted");
+    world.run_job(0);
+    let in_next_file = world.append_one("t", 0, 3_000).unwrap();
+    assert!(in_next_file.end.0.unsigned_abs() > SEGMENT);
+    world.outstanding.splice(0..0, late);
+    world.disk.fail_syncs(1);
+    while !world.outstanding.is_empty() {
+        world.run_job(0);
+        world.collect_jobs();
+    }
+    assert!(world.flushed < in_next_file.end.0, "promised although the only sync of its pages has failed");
+}
+
 /// The kernel takes the pages of a failed sync for clean. The store that is opened again on the same machine finds the message in
 /// the page cache and makes it readable; then it must also reach the disk.
 #[test]
