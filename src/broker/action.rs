@@ -199,6 +199,8 @@ pub enum Action {
         /// Where.
         told: QueueEnds,
     },
+    /// The store is to forget those ends: they are of another log.
+    ForgetEnds,
     /// Have another master store a message that this slave may not; comes back as `Event::Escaped`.
     Escape {
         /// The message.

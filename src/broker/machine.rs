@@ -316,6 +316,7 @@ impl Machine {
             Action::FollowLog => self.store.follow_master(),
             Action::Commit { end } => self.store.commit(end),
             Action::LearnEnds { told } => self.store.learn_ends(&told),
+            Action::ForgetEnds => self.store.forget_ends(),
             Action::Reconfigure { config } => self.store.reconfigure(&config.store),
             Action::Fail { reason } => self.failed = Some(reason),
             Action::Persist { file, content } => {

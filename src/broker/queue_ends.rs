@@ -20,6 +20,7 @@ use crate::protocol::command::Command;
 use crate::protocol::headers::offset::{MaxOffsetRequest, OffsetResponse};
 use crate::protocol::ids::{Moment, PhysicalOffset, QueueId};
 use crate::protocol::json;
+use crate::replication::epochs::Epochs;
 
 use super::action::{Action, AfterCall};
 use super::core::Core;
@@ -36,6 +37,8 @@ pub(super) struct Ends {
     since: Option<Moment>,
     is_wanted: bool,
     is_asking: bool,
+    /// The answer that is under way speaks of another log.
+    is_outdated: bool,
     next_at: Moment,
     asking: Asking,
 }
@@ -143,6 +146,14 @@ impl Core {
         self.leadership.ends.is_wanted = true;
     }
 
+    /// The log takes these epochs over. While it is empty, other ones than before may be those of another log, whose queues end elsewhere.
+    pub(super) fn review_ends(&mut self, epochs: &Epochs, actions: &mut Vec<Action>) {
+        if self.turn.view.log_range().1.0 == 0 && **self.leadership.log.epoch_log.epochs() != *epochs {
+            self.leadership.ends.is_outdated = self.leadership.ends.is_asking;
+            actions.push(Action::ForgetEnds);
+        }
+    }
+
     /// Asks whom the log comes from.
     pub(super) fn ask_for_ends(&mut self, actions: &mut Vec<Action>) {
         if self.ends_deadline().is_some_and(|at| at <= self.turn.time.steady) {
@@ -162,6 +173,8 @@ impl Core {
     /// It has answered, or not.
     pub(super) fn ends_answered(&mut self, answer: Result<Command, String>, actions: &mut Vec<Action>) {
         self.leadership.ends.is_asking = false;
+        let is_outdated = std::mem::take(&mut self.leadership.ends.is_outdated);
+        let answer = if is_outdated { Err("another log is copied now".to_owned()) } else { answer };
         match answer.and_then(|answer| self.leadership.ends.asking.take(&answer)) {
             Ok(None) => {}
             Ok(Some(told)) => {

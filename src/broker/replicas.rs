@@ -124,6 +124,7 @@ impl Core {
             },
             Incoming::Adopt { term, .. } if !self.follows_in(term) => {}
             Incoming::Adopt { epochs, term } if self.adopts_epochs() => {
+                self.review_ends(&epochs, actions);
                 self.leadership.log.epoch_log.adopt(epochs);
                 self.verified(now, term, actions);
             }

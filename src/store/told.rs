@@ -125,6 +125,14 @@ impl Store {
         self.upkeep.ends_to_keep = Some(PhysicalOffset(told.position));
     }
 
+    /// An empty log is to copy another one than before: what it was told of that one's queues holds no more.
+    pub fn forget_ends(&mut self) {
+        if self.shared.queues.told.is_used.load(Ordering::Acquire) {
+            self.ends_known = None;
+            self.learn_ends(&QueueEnds::default());
+        }
+    }
+
     /// Whether the log does not begin with its first message, and nobody has ever said where queues end that have none in it.
     #[must_use]
     pub fn lacks_ends(&self, disk: &dyn Disk) -> bool {
@@ -146,6 +154,8 @@ impl Store {
     pub(super) fn ends_kept(&mut self, result: Result<PhysicalOffset, Error>) {
         self.upkeep.running = false;
         match result {
+            // Others were told meanwhile.
+            Ok(_) if self.upkeep.ends_to_keep.is_some() => {}
             Ok(position) => self.ends_known = Some(position),
             Err(error) => tracing::warn!(%error, "the ends of queues cannot be kept"),
         }

@@ -135,3 +135,14 @@ fn what_was_told_goes_with_its_topic() {
     assert_eq!(copy.view().queue_range("quiet", QueueId(1)).max.0, 0);
     assert!(copy.view().queue_range("t", QueueId(0)).max.0 > 0);
 }
+
+#[test]
+fn a_copy_that_turns_to_another_log_forgets_the_ends_of_the_first() {
+    let mut copy = told(&master(), 1);
+    assert_eq!(copy.view().queue_ends().ends["quiet"][&1], 40);
+    copy.store().forget_ends();
+    assert_eq!(copy.store().ends_known(), None);
+    copy.settle();
+    assert_eq!(copy.store().ends_known(), Some(PhysicalOffset(0)), "no log may begin late with these");
+    assert!(!copy.view().queue_ends().ends.contains_key("quiet"));
+}

@@ -91,6 +91,7 @@ impl Host for Shell {
             | Action::FollowLog
             | Action::Commit { .. }
             | Action::LearnEnds { .. }
+            | Action::ForgetEnds
             | Action::Reconfigure { .. }
             | Action::Fail { .. } => unreachable!("the machine does it by itself"),
         }
