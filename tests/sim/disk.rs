@@ -69,8 +69,8 @@ struct State {
     chance: Chance,
     /// Counts lives: handles of an earlier life do nothing.
     life: u64,
-    /// How often the power has failed.
-    power_failures: u64,
+    /// The boot id: another one after each loss of power, and on each machine.
+    boot: (u64, u64),
     inodes: BTreeMap<u64, Inode>,
     next_inode: u64,
     /// Those that may have something to sync.
@@ -117,7 +117,7 @@ impl SimDisk {
         let state = State {
             chance: Chance::new(seed ^ 0xD15C),
             life: 0,
-            power_failures: 0,
+            boot: (seed, 0),
             inodes: BTreeMap::new(),
             next_inode: 0,
             unsynced: BTreeSet::new(),
@@ -152,7 +152,7 @@ impl SimDisk {
         state.life += 1;
         state.locks.clear();
         if crash == Crash::Power {
-            state.power_failures += 1;
+            state.boot.1 += 1;
             state.lose_unsynced();
         }
     }
@@ -570,7 +570,8 @@ impl Disk for SimDisk {
     }
 
     fn machine_run(&self) -> Option<String> {
-        Some(format!("run-{}", self.lock_state().power_failures))
+        let (machine, run) = self.lock_state().boot;
+        Some(format!("{machine}-{run}"))
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn LockGuard>> {

@@ -21,8 +21,9 @@ const KNOWN_FROM: [(Bug, u64); 3] = [(Bug::CountLinks, 140), (Bug::SkipCut, 591)
 /// epoch that began at bytes a power failure took, and whose number was given again; 649, a disk that gave an unsynced file its name.
 /// 38, a slave that was ready before its disk had what it copied; 58, a delayed message that came early because a clock was set back; 91, a
 /// link that was made anew without a pause for as long as the log refused what came. 3402, a file of the log that was made after retention had
-/// deleted it; 13613, a number that no file has a place for, believed because no other message of its queue was there.
-const ONCE_FAILED: [(u64, Beginning); 12] = [
+/// deleted it; 13613, a number that no file has a place for, believed because no other message of its queue was there. 36487, ends of queues
+/// that one slave had told, kept for the log of another; 41012, a failed sync of which only the job heard that makes the next file.
+const ONCE_FAILED: [(u64, Beginning); 14] = [
     (3, Beginning::AtOnce),
     (28, Beginning::AtOnce),
     (176, Beginning::AtOnce),
@@ -35,6 +36,8 @@ const ONCE_FAILED: [(u64, Beginning); 12] = [
     (91, Beginning::Drawn),
     (3402, Beginning::Drawn),
     (13_613, Beginning::Drawn),
+    (36_487, Beginning::Drawn),
+    (41_012, Beginning::Drawn),
 ];
 
 fn number(name: &str) -> Option<u64> {

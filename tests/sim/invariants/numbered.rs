@@ -27,6 +27,11 @@ impl Numbers {
         self.given.range((queue, 0)..(queue + 1, 0)).next_back().map(|(_, physical)| *physical)
     }
 
+    /// The message that begins there has left its queue without a trace: if it was the newest, its number is free again.
+    pub fn forget(&mut self, physical: i64) {
+        self.given.retain(|_, given| *given != physical);
+    }
+
     /// The log was cut by a power failure that was allowed to: what lay behind is forgotten.
     pub fn lost(&mut self, end: i64) {
         self.given.retain(|_, physical| *physical < end);

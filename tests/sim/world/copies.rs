@@ -238,6 +238,8 @@ impl World {
     }
 }
 
-fn contains(record: &[u8], body: &[u8]) -> bool {
-    record.windows(body.len()).any(|window| window == body)
+/// With its length before it, as one body may be part of another.
+pub(super) fn contains(record: &[u8], body: &[u8]) -> bool {
+    let framed = [&u32::try_from(body.len()).unwrap().to_be_bytes(), body].concat();
+    record.windows(framed.len()).any(|window| window == framed)
 }

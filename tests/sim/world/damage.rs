@@ -2,6 +2,8 @@
 
 use std::ops::Range;
 
+use mqcontainer::protocol::record::{BodyCrc, RecordView};
+
 use super::*;
 
 /// Of a hundred starts behind which a bit is turned in runs that have this fault.
@@ -89,6 +91,10 @@ impl World {
             let queue = disk.content(&first).unwrap_or_default()[hit.clone()][QUEUE].try_into().unwrap();
             self.damage.moved = Some(i32::from_be_bytes(queue));
         }
+        let record = &disk.content(&first).unwrap_or_default()[hit.clone()];
+        if QUEUE.contains(&(at - hit.start)) || topic(record).contains(&(at - hit.start)) {
+            self.load.numbers.forget(hit.start as i64);
+        }
         disk.flip_bit(&first, at, self.damage.chance.below(8) as u8);
         let derived = [store.consume_queue(), store.index_dir(), store.checkpoint()];
         let gone = self.damage.chance.below(8);
@@ -112,6 +118,13 @@ impl World {
         self.damage.damaged.push(disk.content(&first).unwrap_or_default()[hit.clone()].to_vec());
         self.damage.hit.push(hit.start as i64..hit.end as i64);
     }
+}
+
+/// Where a record has its topic. With a turned bit there, or in its queue, it is a whole message of another queue.
+fn topic(record: &[u8]) -> Range<usize> {
+    let Ok(view) = RecordView::parse(record, BodyCrc::Trust) else { return 0..0 };
+    let end = record.len() - view.properties.len() - 2;
+    end - view.topic.len()..end
 }
 
 /// The records of the first file.

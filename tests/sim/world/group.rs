@@ -156,12 +156,17 @@ impl World {
         let event = match (asked, answer) {
             (Asked::ByCore(then), answer) => Event::Called { then, answer },
             (Asked::Length, answer) => Event::Original(answer.map_or(Original::Away, |answer| length(&answer))),
-            (Asked::DelayOffsets, Ok(answer)) if answer.code == response::SUCCESS => {
+            (Asked::DelayOffsets, Ok(answer)) if answer.code == response::SUCCESS && self.copies_log(member) => {
                 Event::Fetched(Fetched::DelayOffsets(answer.body.to_bytes().to_vec()))
             }
             (Asked::DelayOffsets, _) => return Ok(()),
         };
         self.hear(member, life, Input::Event(event))
+    }
+
+    /// Whether a member's log is a copy of its leader's: only then the task that follows tables asks for them.
+    pub(super) fn copies_log(&self, member: usize) -> bool {
+        self.members[member].life.as_ref().is_some_and(|living| living.machine.log_state().heard.is_some())
     }
 
     /// A master that lets followers in for the first time begins an epoch; what it has not was allowed to be lost.
@@ -198,7 +203,7 @@ impl World {
         let view = living.machine.store.view();
         let holds = |message: &&crate::load::Acknowledged| {
             let record = view.record_at(PhysicalOffset(message.physical), Patience::MayBlock).ok().flatten();
-            record.is_some_and(|record| record.windows(message.body.len()).any(|window| window == message.body))
+            record.is_some_and(|record| copies::contains(&record, &message.body))
         };
         self.load.behind(from).filter(holds).map(|message| message.physical).collect()
     }
