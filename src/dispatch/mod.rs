@@ -22,7 +22,7 @@ use crate::env::Tasks;
 use crate::ordered::OrderedMap;
 use crate::protocol::codes::response;
 use crate::protocol::command::Command;
-use crate::remoting::{self, Counters, Service, Transport};
+use crate::remoting::{self, Counters, Greeter, Service, Transport};
 
 mod admission;
 mod latency;
@@ -88,6 +88,7 @@ pub struct Dispatch {
     shared: Arc<Shared>,
     /// Whose tasks listen and serve.
     tasks: Tasks,
+    greeter: Option<Arc<dyn Greeter>>,
 }
 
 struct Shared {
@@ -119,13 +120,19 @@ impl Dispatch {
     #[must_use]
     pub fn new(transport: &Arc<Transport>, tasks: &Tasks) -> Dispatch {
         let shared = Shared { transport: Arc::clone(transport), ports: Mutex::default() };
-        Dispatch { shared: Arc::new(shared), tasks: tasks.clone() }
+        Dispatch { shared: Arc::new(shared), tasks: tasks.clone(), greeter: None }
     }
 
     /// The same table; what is opened by it is served by tasks of another group.
     #[must_use]
     pub fn served_by(&self, tasks: &Tasks) -> Dispatch {
-        Dispatch { shared: Arc::clone(&self.shared), tasks: tasks.clone() }
+        Dispatch { tasks: tasks.clone(), ..self.clone() }
+    }
+
+    /// The same table; on the ports that are opened by it, `greeter` looks at each connection first.
+    #[must_use]
+    pub fn greeted_by(&self, greeter: Arc<dyn Greeter>) -> Dispatch {
+        Dispatch { greeter: Some(greeter), ..self.clone() }
     }
 
     /// Binds `address` for `owner` and serves at once. Port 0 takes a free one.
@@ -162,7 +169,7 @@ impl Dispatch {
             None => service,
         };
         let tasks = self.tasks.child();
-        listener.serve(owner, service, &self.shared.transport, &tasks);
+        listener.greeted_by(self.greeter.clone()).serve(owner, service, &self.shared.transport, &tasks);
         tracing::info!(%owner, address = %status.address, "listening");
         Ok(Opened { dispatch: self.clone(), status, tasks })
     }

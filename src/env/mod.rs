@@ -26,6 +26,7 @@ mod signals;
 mod stream;
 mod system_disk;
 mod tasks;
+mod tls;
 mod usage;
 
 pub use acceptor::{Acceptor, Arrival, Missed, Place, Places, WhenFull, listen};
@@ -41,6 +42,7 @@ pub use signals::ignores_hangup;
 pub use stream::{ReadHalf, Stream, WriteHalf};
 pub use system_disk::SystemDisk;
 pub use tasks::{Panicked, TaskKind, Tasks};
+pub use tls::{Certificate, CertificateError, Tls, TlsMode};
 pub use usage::{Process, Usage};
 
 /// The environment handed to every shell at start.

@@ -5,28 +5,53 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpStream, ToSocketAddrs};
+use tokio_rustls::server::TlsStream;
+use tokio_util::either::Either;
 
-/// Both directions. What is written goes out at once, however little it is.
+/// Room for one read ahead.
+const AHEAD_BYTES: usize = 256;
+
+/// Both directions. What is written goes out at once, however little it is; but TLS takes bytes also while the socket is full,
+/// and keeps them until the next write or flush.
 #[derive(Debug)]
 pub struct Stream {
-    socket: TcpStream,
+    carrier: Carrier,
     remote: SocketAddr,
+    /// Looked at, and still to be read.
+    ahead: Vec<u8>,
+}
+
+#[derive(Debug)]
+enum Carrier {
+    Tcp(TcpStream),
+    Tls(Box<TlsStream<Stream>>),
 }
 
 /// What the peer says.
-pub type ReadHalf = OwnedReadHalf;
+pub type ReadHalf = Either<OwnedReadHalf, tokio::io::ReadHalf<Stream>>;
 
-/// What is said to the peer. Dropping it tells the peer that nothing more comes; the other half reads on.
-pub type WriteHalf = OwnedWriteHalf;
+/// What is said to the peer. Dropping that of a bare socket tells the peer that nothing more comes; the other half reads on.
+pub type WriteHalf = Either<OwnedWriteHalf, tokio::io::WriteHalf<Stream>>;
 
 impl Stream {
     pub(super) fn new(socket: TcpStream, remote: SocketAddr) -> Stream {
         // Without it small frames wait for the acknowledgement of the one before; a socket that refuses is about to fail.
         let _nodelay = socket.set_nodelay(true);
-        Stream { socket, remote }
+        Stream { carrier: Carrier::Tcp(socket), remote, ahead: Vec::new() }
+    }
+
+    pub(super) fn encrypted(session: TlsStream<Stream>) -> Stream {
+        Stream { remote: session.get_ref().0.remote, carrier: Carrier::Tls(Box::new(session)), ahead: Vec::new() }
+    }
+
+    fn socket(&self) -> &TcpStream {
+        match &self.carrier {
+            Carrier::Tcp(socket) => socket,
+            Carrier::Tls(session) => session.get_ref().0.socket(),
+        }
     }
 
     /// Connects to `address` ("host:port", for example). Those that a name stands for are tried in the order the resolver gives them.
@@ -45,31 +70,76 @@ impl Stream {
         self.remote
     }
 
+    /// A load balancer has said for whom it connects.
+    pub fn set_remote(&mut self, remote: SocketAddr) {
+        self.remote = remote;
+    }
+
     /// This side.
     ///
     /// # Errors
     /// The operating system's.
     pub fn local(&self) -> io::Result<SocketAddr> {
-        self.socket.local_addr()
+        self.socket().local_addr()
     }
 
-    /// Looks at what comes next without taking it; 0 at the end.
+    /// Looks at what comes next on the socket without taking it; 0 at the end.
     ///
     /// # Errors
     /// The operating system's.
     pub async fn peek(&self, bytes: &mut [u8]) -> io::Result<usize> {
-        self.socket.peek(bytes).await
+        self.socket().peek(bytes).await
+    }
+
+    /// Waits for at least `count` of the bytes that will be read next, and shows them.
+    ///
+    /// # Errors
+    /// The operating system's, or the peer ends the stream before.
+    pub async fn look_ahead(&mut self, count: usize) -> io::Result<&[u8]> {
+        while self.ahead.len() < count {
+            self.ahead.reserve(AHEAD_BYTES);
+            let read = match &mut self.carrier {
+                Carrier::Tcp(socket) => socket.read_buf(&mut self.ahead).await?,
+                Carrier::Tls(session) => session.read_buf(&mut self.ahead).await?,
+            };
+            if read == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+        }
+        Ok(&self.ahead)
+    }
+
+    /// Drops so many of the bytes that [`look_ahead`](Stream::look_ahead) has shown.
+    pub fn skip(&mut self, count: usize) {
+        self.ahead = self.ahead.get(count..).unwrap_or_default().to_vec();
     }
 
     /// Whether it is worth while to have a buffer: something has come, or the end.
     pub fn poll_read_ready(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.socket.poll_read_ready(context)
+        match &self.carrier {
+            _ if !self.ahead.is_empty() => Poll::Ready(Ok(())),
+            Carrier::Tcp(socket) => socket.poll_read_ready(context),
+            Carrier::Tls(session) => match session.get_ref() {
+                (below, tls) if tls.wants_read() => below.poll_read_ready(context),
+                // It has decrypted more than was read; the socket may stay silent.
+                _ => Poll::Ready(Ok(())),
+            },
+        }
     }
 
     /// Both directions apart, for two tasks or two futures.
     #[must_use]
     pub fn into_split(self) -> (ReadHalf, WriteHalf) {
-        self.socket.into_split()
+        match self.carrier {
+            Carrier::Tcp(socket) if self.ahead.is_empty() => {
+                let (reader, writer) = socket.into_split();
+                (Either::Left(reader), Either::Left(writer))
+            }
+            _ => {
+                let (reader, writer) = tokio::io::split(self);
+                (Either::Right(reader), Either::Right(writer))
+            }
+        }
     }
 }
 
@@ -79,13 +149,29 @@ impl AsyncRead for Stream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_read(context, buffer)
+        if !self.ahead.is_empty() {
+            let count = self.ahead.len().min(buffer.remaining());
+            buffer.put_slice(&self.ahead[..count]);
+            self.skip(count);
+            return Poll::Ready(Ok(()));
+        }
+        match &mut self.carrier {
+            Carrier::Tcp(socket) => Pin::new(socket).poll_read(context, buffer),
+            Carrier::Tls(session) => match Pin::new(session).poll_read(context, buffer) {
+                // Many clients close without TLS's last word. Frames have lengths, so one that was cut is noticed anyway.
+                Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
+                read => read,
+            },
+        }
     }
 }
 
 impl AsyncWrite for Stream {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.socket).poll_write(context, bytes)
+        match &mut self.carrier {
+            Carrier::Tcp(socket) => Pin::new(socket).poll_write(context, bytes),
+            Carrier::Tls(session) => Pin::new(session).poll_write(context, bytes),
+        }
     }
 
     fn poll_write_vectored(
@@ -93,18 +179,27 @@ impl AsyncWrite for Stream {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.socket).poll_write_vectored(context, slices)
+        match &mut self.carrier {
+            Carrier::Tcp(socket) => Pin::new(socket).poll_write_vectored(context, slices),
+            Carrier::Tls(session) => Pin::new(session).poll_write_vectored(context, slices),
+        }
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.socket.is_write_vectored()
+        self.socket().is_write_vectored()
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_flush(context)
+        match &mut self.carrier {
+            Carrier::Tcp(socket) => Pin::new(socket).poll_flush(context),
+            Carrier::Tls(session) => Pin::new(session).poll_flush(context),
+        }
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_shutdown(context)
+        match &mut self.carrier {
+            Carrier::Tcp(socket) => Pin::new(socket).poll_shutdown(context),
+            Carrier::Tls(session) => Pin::new(session).poll_shutdown(context),
+        }
     }
 }

@@ -9,6 +9,7 @@ use tokio::net::TcpListener;
 use super::Counters;
 use super::counters::add;
 use super::driver::Driver;
+use super::greeting::Greeter;
 use super::open_set::OpenSet;
 use super::own_ports::Findable;
 use super::request::Service;
@@ -24,6 +25,7 @@ pub struct Listener {
     socket: TcpListener,
     local: SocketAddr,
     counters: Arc<Counters>,
+    greeter: Option<Arc<dyn Greeter>>,
 }
 
 /// Binds a port; `0` takes a free one. Must be called inside the runtime.
@@ -33,7 +35,7 @@ pub struct Listener {
 pub fn bind(address: SocketAddr, backlog: i32) -> io::Result<Listener> {
     let socket = env::listen(address, backlog)?;
     let local = socket.local_addr()?;
-    Ok(Listener { socket, local, counters: Arc::default() })
+    Ok(Listener { socket, local, counters: Arc::default(), greeter: None })
 }
 
 impl Listener {
@@ -55,6 +57,12 @@ impl Listener {
         &self.counters
     }
 
+    /// Has `greeter` look at each connection first.
+    #[must_use]
+    pub fn greeted_by(self, greeter: Option<Arc<dyn Greeter>>) -> Listener {
+        Listener { greeter, ..self }
+    }
+
     /// Serves until `tasks` is cancelled: then it stops accepting and reading, lets answers in flight go out for at most
     /// [`Limits::drain`](super::Limits::drain), and closes. All its tasks are tasks of `tasks`, so `tasks.ended()` waits for that.
     pub fn serve(self, owner: &Arc<str>, service: Arc<dyn Service>, transport: &Arc<Transport>, tasks: &Tasks) {
@@ -68,7 +76,7 @@ impl Listener {
             open: Arc::default(),
         };
         let findable = Findable::new(&port);
-        tasks.spawn(TaskKind::Listener, owner, port.run(self.socket, findable));
+        tasks.spawn(TaskKind::Listener, owner, port.run(self.socket, self.greeter, findable));
     }
 }
 
@@ -85,7 +93,7 @@ pub(super) struct Port {
 }
 
 impl Port {
-    async fn run(self, socket: TcpListener, findable: Findable) {
+    async fn run(self, socket: TcpListener, greeter: Option<Arc<dyn Greeter>>, findable: Findable) {
         let mut acceptor = Acceptor::new(socket, &self.owner, self.transport.places());
         let mut sweep = OpenSet::interval(self.transport.limits());
         let cancelled = self.tasks.cancelled();
@@ -96,7 +104,10 @@ impl Port {
                 () = &mut cancelled => break,
                 _ = sweep.tick() => self.open.sweep(&self.transport),
                 arrived = acceptor.next() => match arrived {
-                    Ok(arrival) => self.take(arrival),
+                    Ok(arrival) => match &greeter {
+                        Some(greeter) => self.greet(arrival, Arc::clone(greeter)),
+                        None => self.take(arrival),
+                    },
                     Err(Missed::Refused) => add(&self.counters.refused, 1),
                     Err(Missed::Failed) => add(&self.counters.accept_errors, 1),
                 },
@@ -105,6 +116,23 @@ impl Port {
         // Closed before the drain, so that new clients go elsewhere and the port is free for its next owner.
         drop((findable, acceptor));
         self.open.drain(self.transport.limits().drain).await;
+    }
+
+    /// In a task of its own, so that a slow peer holds up no other.
+    fn greet(&self, arrival: Arrival, greeter: Arc<dyn Greeter>) {
+        let port = self.clone();
+        self.tasks.spawn(TaskKind::Connection, &self.owner, async move {
+            let greeted = tokio::select! {
+                greeted = greeter.greet(arrival) => greeted,
+                () = port.tasks.cancelled() => None,
+            };
+            let Some(arrival) = greeted else { return };
+            port.take(arrival);
+            if port.tasks.is_cancelled() {
+                // The listener may have drained the others already.
+                port.open.drain(port.transport.limits().drain).await;
+            }
+        });
     }
 
     fn take(&self, Arrival { stream, place }: Arrival) {

@@ -7,7 +7,7 @@
 //!            └────────────────────────────────────────────────────┘
 //!   local ─ the same between two connections of this process, without bytes      own_ports ─ who can be reached so
 //!   listener ─ accepts, sweeps and drains its open_set of connections       client ─ the same for outgoing ones
-//!   transport ─ limits and budgets of the whole process
+//!   transport ─ limits and budgets of the whole process                    greeting ─ PROXY header and TLS, on ports that ask for it
 //! ```
 //!
 //! Invariants:
@@ -28,6 +28,7 @@ mod client;
 mod connection;
 mod counters;
 mod driver;
+mod greeting;
 mod inbound;
 mod limits;
 mod listener;
@@ -44,6 +45,7 @@ mod weight;
 pub use client::Client;
 pub use connection::{Connection, ConnectionId};
 pub use counters::{CloseReason, Counters};
+pub use greeting::{Greeter, handshake};
 pub use limits::Limits;
 pub use listener::{BACKLOG, Listener, bind};
 pub use request::{Gate, Left, ReplySlot, Request, Service, Ticket, Unsent};

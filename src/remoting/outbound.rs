@@ -55,8 +55,9 @@ pub(super) struct Outbound {
 }
 
 impl Outbound {
+    /// Whether the socket has taken everything. TLS may hold the last bytes when no piece is left.
     pub(super) fn is_empty(&self) -> bool {
-        self.pieces.is_empty()
+        self.weight == 0
     }
 
     /// Encodes `commands` behind what is there.
@@ -101,6 +102,7 @@ impl Outbound {
             self.advance(written);
         }
         self.pieces = VecDeque::new();
+        ready!(Pin::new(stream).poll_flush(context))?;
         Poll::Ready(Ok(std::mem::take(&mut self.weight)))
     }
 

@@ -1,0 +1,65 @@
+//! What may come before the first frame on a port with TLS: a PROXY header, the handshake, another protocol.
+
+use std::fmt;
+use std::io;
+use std::pin::Pin;
+use std::time::Duration;
+
+use super::Transport;
+use super::proxy_header::{self, Detected};
+use crate::env::{Arrival, Stream, Tls};
+
+/// A handshake that has begun is over after so long.
+const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// Looks at each connection of a port before remoting does.
+pub trait Greeter: Send + Sync {
+    /// Returns the connection if frames follow on it; else it has closed it or passed it on. Dropped when the port closes.
+    fn greet(&self, arrival: Arrival) -> Pin<Box<dyn Future<Output = Option<Arrival>> + Send + '_>>;
+}
+
+impl fmt::Debug for dyn Greeter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Greeter")
+    }
+}
+
+/// Takes a PROXY header and the handshake of TLS off a new connection, as far as it has them. None when the peer fails at that, or takes too long.
+pub async fn handshake(mut stream: Stream, tls: &Tls, transport: &Transport) -> Option<Stream> {
+    let (remote, limits) = (stream.remote(), transport.limits());
+    let steps = async {
+        if limits.proxy_protocol {
+            tokio::time::timeout(limits.idle, take_proxy_header(&mut stream)).await??;
+        }
+        tokio::time::timeout(limits.idle, stream.look_ahead(1)).await??;
+        tokio::time::timeout(HANDSHAKE_TIME_MAX, tls.accept(stream)).await?
+    };
+    let error = match steps.await {
+        Ok(stream) => return Some(stream),
+        Err(error) => error,
+    };
+    // Probes connect and leave; that is nothing to warn of.
+    if error.kind() == io::ErrorKind::InvalidData && transport.complaints.allowed() {
+        tracing::warn!(%remote, %error, "closing connection, its handshake failed");
+    } else {
+        tracing::debug!(%remote, %error, "connection ended before its handshake did");
+    }
+    None
+}
+
+async fn take_proxy_header(stream: &mut Stream) -> io::Result<()> {
+    let mut seen = 0;
+    loop {
+        let bytes = stream.look_ahead(seen + 1).await?;
+        match proxy_header::detect(bytes) {
+            Detected::Absent => return Ok(()),
+            Detected::Incomplete => seen = bytes.len(),
+            Detected::Invalid(why) => return Err(io::Error::new(io::ErrorKind::InvalidData, why)),
+            Detected::Header { length, source } => {
+                stream.skip(length);
+                stream.set_remote(source.unwrap_or(stream.remote()));
+                return Ok(());
+            }
+        }
+    }
+}
