@@ -175,6 +175,9 @@ impl Machine {
             Input::Link(incoming) => self.core.handle(now, Event::Replication(incoming), actions),
             Input::JobLost => self.failed = Some("a job of the store panicked, see the log".to_owned()),
             Input::Job(done) => {
+                if done.is_survey() {
+                    self.store.need_from(self.core.needed_from());
+                }
                 for event in self.store.complete(done, now.wall) {
                     self.store_event(now, event, actions);
                 }
@@ -253,7 +256,10 @@ impl Machine {
     ) {
         let (busy_after, send_wait) = (self.core.busy_after(), self.core.send_wait());
         let writing = Writing::Messages { appends: batch.len(), busy_after, send_wait };
-        let (results, took) = host.write(writing, || self.store.append(batch, now.wall));
+        let (results, took) = host.write(writing, || match self.core.turn.view.expiring() {
+            Some(_) if !self.core.turn.view.has_room() => append_when_full(&mut self.store, now, batch, thens),
+            _ => self.store.append(batch, now.wall),
+        });
         assert_eq!(results.len(), thens.len(), "one result for each append");
         for (then, result) in thens.drain(..).zip(results) {
             self.core.appended(now, took, then, result, actions);
@@ -327,4 +333,20 @@ impl Machine {
             action => host.act(&self.core, action),
         }
     }
+}
+
+/// Of a batch for a disk that is too full, what frees an old file is written.
+fn append_when_full(
+    store: &mut Store,
+    now: Now,
+    mut batch: &[Append],
+    thens: &[AfterAppend],
+) -> Vec<Result<store::Appended, store::AppendError>> {
+    let mut results = Vec::with_capacity(batch.len());
+    for alike in thens.chunk_by(|one, next| one.copies_forward() == next.copies_forward()) {
+        let appends = batch.split_off(..alike.len()).unwrap_or_default();
+        let append = if alike[0].copies_forward() { Store::append_forward } else { Store::append };
+        results.extend(append(store, appends, now.wall));
+    }
+    results
 }

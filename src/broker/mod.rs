@@ -42,6 +42,7 @@ pub mod event;
 mod files;
 pub mod group;
 pub mod handle;
+mod keeping;
 mod lag;
 pub mod leadership;
 mod links;

@@ -39,6 +39,14 @@ pub struct JobDone {
     pub(super) done: Done,
 }
 
+impl JobDone {
+    /// Whether retention decides with it which files go.
+    #[must_use]
+    pub fn is_survey(&self) -> bool {
+        matches!(self.done, Done::Survey(_))
+    }
+}
+
 pub(super) enum Work {
     /// Make the log durable from one position to another.
     SyncLog {

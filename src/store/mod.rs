@@ -49,6 +49,7 @@ mod job;
 pub(crate) mod layout;
 mod log;
 mod lost;
+mod needed;
 mod newest;
 mod numbers;
 mod open_files;

@@ -106,6 +106,8 @@ pub(super) struct Decision {
     pub(super) delete: Vec<i64>,
     /// Writes are refused until this disk is emptier.
     pub(super) full: Option<&'static str>,
+    /// Files go because a disk is above `diskSpaceCleanForciblyRatio`.
+    pub(super) is_forced: bool,
 }
 
 /// Decides by the ages of the files, the hour of the local day and the used shares of the disks. `by_hand` stands for the hour when an
@@ -132,7 +134,7 @@ pub(super) fn decide(
         limit if queues_above(limit) => Some("disk of the consume queues and the index"),
         _ => None,
     };
-    let mut decision = Decision { delete: Vec::new(), full };
+    let mut decision = Decision { delete: Vec::new(), full, is_forced: false };
     let mut left = log;
     let deletable = segments.iter().zip(steps.ages(segments, now)).filter(|(segment, _)| segment.base < open);
     for (segment, age) in deletable.take(options.delete_file_batch_max as usize) {
@@ -143,6 +145,7 @@ pub(super) fn decide(
             break;
         }
         decision.delete.push(segment.base);
+        decision.is_forced |= short;
         left.available = left.available.saturating_add(segment.bytes).min(left.total);
     }
     decision

@@ -45,6 +45,8 @@ pub(super) struct Shared {
     disks: Mutex<Disks>,
     /// The last write of the log found no space, or the disk is too full for more.
     pub(super) is_full: AtomicBool,
+    /// Retention waits for copies of what is needed below; 0 when it does not.
+    pub(super) expiring: AtomicI64,
 }
 
 impl Shared {
@@ -79,6 +81,7 @@ impl Shared {
             newest_time: AtomicI64::new(0),
             disks: Mutex::new(Disks { log: DiskSpace { total: 0, available: 0 }, queues: None }),
             is_full: AtomicBool::new(false),
+            expiring: AtomicI64::new(0),
             options,
         })
     }
@@ -99,6 +102,10 @@ impl Shared {
 
     pub(super) fn dispatched(&self) -> PhysicalOffset {
         PhysicalOffset(self.dispatched.load(Ordering::Acquire))
+    }
+
+    pub(super) fn expiring(&self) -> Option<PhysicalOffset> {
+        Some(PhysicalOffset(self.expiring.load(Ordering::Relaxed))).filter(|end| end.0 > 0)
     }
 
     pub(super) fn flushed(&self) -> PhysicalOffset {

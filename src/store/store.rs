@@ -153,6 +153,15 @@ impl Store {
         outcome.results
     }
 
+    /// As [`Store::append`], also above `diskSpaceWarningLevelRatio`: for what lets an old file go.
+    pub fn append_forward(&mut self, batch: &[Append], now: Millis) -> Vec<Result<Appended, AppendError>> {
+        let full = self.disk_full.take();
+        let results = self.append(batch, now);
+        self.shared.is_full.fetch_or(full.is_some(), Ordering::Relaxed);
+        self.disk_full = full;
+        results
+    }
+
     pub(super) fn note_newest(&self, now: Millis) {
         self.shared.newest_time.fetch_max(now.0, Ordering::Relaxed);
     }

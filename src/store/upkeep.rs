@@ -8,6 +8,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::checkpoint::{Checkpoint, Ours};
 use super::consume_queue::{Queue, TailsDue};
@@ -16,6 +17,7 @@ use super::cut::CutDone;
 use super::error::Error;
 use super::index;
 use super::job::{Settle, Survey, TailsWritten, Work, WriteTails};
+use super::needed::{Needed, Pressure};
 use super::open_files::FileId;
 use super::options::millis;
 use super::retention;
@@ -40,6 +42,8 @@ const SETTLE_BYTES_PER_QUEUE: i64 = 64 << 10;
 const SETTLE_BYTES_MAX: i64 = 4 << 30;
 /// Looks at the disk that need no hour of `deleteWhen` after an operator has asked (Java: `MAX_MANUAL_DELETE_FILE_TIMES`).
 const SURVEYS_BY_HAND: u32 = 20;
+/// So often the disk is looked at while a file waits for copies of what is needed of it.
+const EXPIRING_INTERVAL_MILLIS: i64 = 1_000;
 
 /// What is in memory, written but not durable, or to be deleted.
 pub(super) struct Upkeep {
@@ -53,6 +57,7 @@ pub(super) struct Upkeep {
     last_settle: Moment,
     pub(super) last_survey: Option<Moment>,
     pub(super) steps: retention::Steps,
+    needed: Needed,
     /// Surveys left in which expired files go at any hour.
     surveys_by_hand: u32,
     /// An operator wants the queues freed of what points to deleted log files.
@@ -106,6 +111,7 @@ impl Upkeep {
             last_settle: now,
             last_survey: None,
             steps: retention::Steps::default(),
+            needed: Needed::default(),
             surveys_by_hand: 0,
             queues_to_clean: false,
             checkpoint,
@@ -171,6 +177,11 @@ impl Store {
     pub fn delete_expired(&mut self) {
         self.upkeep.surveys_by_hand = SURVEYS_BY_HAND;
         self.upkeep.last_survey = None;
+    }
+
+    /// The oldest record that the owner still needs: retention waits until it is copied forward ([`super::View::expiring`]).
+    pub fn need_from(&mut self, position: Option<PhysicalOffset>) {
+        self.upkeep.needed.set(position);
     }
 
     /// Deletes the queue and index files all of whose entries point to deleted log files (code 306); retention does so only
@@ -313,6 +324,7 @@ impl Store {
             return None;
         }
         let interval = millis(self.shared.settings().retention.clean_interval);
+        let interval = self.shared.expiring().map_or(interval, |_| interval.min(EXPIRING_INTERVAL_MILLIS));
         Some(self.upkeep.last_survey.map_or(Moment(0), |last| last.plus(interval)))
     }
 
@@ -354,17 +366,32 @@ impl Store {
         let needed = self.kept_from.map_or(needed, |kept| kept.min(needed));
         let written = self.shared.log.base_of(needed);
         let by_hand = self.upkeep.surveys_by_hand > 0;
-        self.upkeep.surveys_by_hand = self.upkeep.surveys_by_hand.saturating_sub(1);
         // A copy may have begun elsewhere since the look.
         let first = self.shared.log.first();
         let segments: Vec<_> = survey.segments.iter().copied().filter(|segment| segment.base >= first.0).collect();
         let now = (self.upkeep.steps.known(now), &self.upkeep.steps);
-        let decision = retention::decide(retention, &segments, written, survey.disks, now, by_hand);
+        let mut decision = retention::decide(retention, &segments, written, survey.disks, now, by_hand);
         let limit = retention.disk_warning_percent;
         let reason = |disk| format!("more than {limit} % of the {disk} is used (diskSpaceWarningLevelRatio)");
         self.upkeep.is_crammed &= decision.full.is_some();
         self.set_disk_full(decision.full.map(reason), events);
+        if !self.spare_needed(&mut decision) {
+            self.upkeep.surveys_by_hand = self.upkeep.surveys_by_hand.saturating_sub(1);
+        }
         self.delete_segments(decision.delete);
+    }
+
+    /// Whether the owner is asked to copy something forward.
+    fn spare_needed(&mut self, decision: &mut retention::Decision) -> bool {
+        let pressure = match (self.is_leading(), decision.full) {
+            (true, Some(_)) => Pressure::Full,
+            (false, full) if full.is_some() || decision.is_forced => Pressure::Helpless,
+            _ => Pressure::None,
+        };
+        let expiring = self.upkeep.needed.spare(&mut decision.delete, self.shared.log.segment_bytes(), pressure);
+        let expiring = expiring.filter(|_| self.is_leading());
+        self.shared.expiring.store(expiring.unwrap_or_default().0, Ordering::Relaxed);
+        expiring.is_some()
     }
 
     /// Deletes files of the log, as soon as nothing is lost with them.

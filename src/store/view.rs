@@ -158,6 +158,12 @@ impl View {
         !self.shared.is_full.load(Ordering::Relaxed)
     }
 
+    /// Retention wants the log below this position, and waits until what is still needed of it is appended again.
+    #[must_use]
+    pub fn expiring(&self) -> Option<PhysicalOffset> {
+        self.shared.expiring()
+    }
+
     /// How far messages are shown.
     #[must_use]
     pub fn dispatched(&self) -> PhysicalOffset {

@@ -37,6 +37,8 @@ pub struct Broker {
     pub requests: Requests,
     /// `messageDelayLevel`.
     pub delay_levels: DelayLevels,
+    /// Messages with a time of delivery.
+    pub timers: super::Timers,
     /// `flushDelayOffsetInterval`: how often the positions of the delay levels are saved.
     pub delay_offset_flush_interval: Duration,
     /// `flushConsumerOffsetInterval`: how often consumer offsets are saved.
@@ -119,6 +121,7 @@ impl Broker {
             dledger,
             topics: Topics::from_values(&values),
             requests: Requests::from_values(&values),
+            timers: super::Timers::from_values(&values),
             delay_levels: values.delay_levels("messageDelayLevel"),
             delay_offset_flush_interval: values.duration("flushDelayOffsetInterval"),
             consumer_offset_flush_interval: values.duration("flushConsumerOffsetInterval"),

@@ -8,6 +8,7 @@ mod dledger;
 mod group;
 mod replication;
 mod store;
+mod timers;
 
 use std::path::PathBuf;
 
@@ -22,6 +23,7 @@ pub use dledger::{Dledger, Peer, member};
 pub use group::Group;
 pub use replication::Replication;
 pub use store::{Flush, FlushDiskType, KeyIndex, Retention, StoreOptions, Transfer};
+pub use timers::Timers;
 
 /// Everything a process of this program does.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,6 +7,7 @@ mod group;
 mod java;
 mod replication;
 mod store;
+mod timers;
 
 use super::units::{TimeUnit, show_bytes};
 
@@ -44,7 +45,9 @@ impl Section {
             Section::Container => &[container::CONTAINER],
             Section::Http => &[container::HTTP],
             Section::Namesrv => &[container::NAMESRV],
-            Section::Broker => &[broker::KEYS, store::KEYS, replication::KEYS, group::KEYS, dledger::KEYS],
+            Section::Broker => {
+                &[broker::KEYS, store::KEYS, timers::KEYS, replication::KEYS, group::KEYS, dledger::KEYS]
+            }
         };
         tables.iter().copied().flatten()
     }

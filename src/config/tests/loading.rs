@@ -373,9 +373,9 @@ fn a_file_that_is_not_utf_8() {
 #[test]
 fn one_key_is_warned_about_once() {
     check(
-        "[defaults]\ntimerWheelEnable = false\nstorePathRootDir = \"/d/${brokerName}\"\n\
-         [[broker]]\nbrokerName = \"a\"\n[[broker]]\nbrokerName = \"b\"\nlistenPort = 7000\ntimerWheelEnable = true",
-        &["warning: container.toml:2: timerWheelEnable: known to Java, not implemented here (and 1 more)"],
+        "[defaults]\ntimerStopEnqueue = false\nstorePathRootDir = \"/d/${brokerName}\"\n\
+         [[broker]]\nbrokerName = \"a\"\n[[broker]]\nbrokerName = \"b\"\nlistenPort = 7000\ntimerStopEnqueue = true",
+        &["warning: container.toml:2: timerStopEnqueue: known to Java, not implemented here (and 1 more)"],
     );
 }
 

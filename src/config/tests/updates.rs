@@ -62,7 +62,7 @@ fn live_keys_change_and_others_are_refused() {
         listenPort cannot be changed while the broker runs: change it in container.toml and restart the broker\n\
         fileReservedTime = \"never\": expected time in h, 0h to 1000000h"),
     );
-    check(a, "timerWheelEnable=false", Err("timerWheelEnable is known to Java but not implemented by mqcontainer"));
+    check(a, "timerStopEnqueue=false", Err("timerStopEnqueue is known to Java but not implemented by mqcontainer"));
     check(a, "aclEnable=true", Err("aclEnable is known to Java but not implemented by mqcontainer"));
     check(a, "deletewhen=06", Err("request:1: unknown key deletewhen in [[broker]], did you mean deleteWhen?"));
 }

@@ -1,0 +1,46 @@
+//! Options of timer messages.
+
+use std::time::Duration;
+
+use crate::config::values::Values;
+
+/// Which timers a broker takes, and how it keeps them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Timers {
+    /// `timerWheelEnable`.
+    pub enabled: bool,
+    /// `timerPrecisionMs`: the length of a slot.
+    pub precision_millis: i64,
+    /// `timerMaxDelaySec`.
+    pub delay_max_millis: i64,
+    /// `timerCongestNumEachSlot`.
+    pub slot_max: i32,
+    /// `timerFlushIntervalMs`.
+    pub flush_interval: Duration,
+    /// `mappedFileSizeTimerLog`.
+    pub log_file_bytes: i64,
+    /// `recallMessageEnable`.
+    pub recall: bool,
+    /// `allowRecallWhenBrokerNotWriteable`.
+    pub recall_when_read_only: bool,
+    /// `appendTopicForTimerDeleteKey`.
+    pub topic_in_recall_key: bool,
+}
+
+impl Timers {
+    pub(super) fn from_values(values: &Values) -> Timers {
+        let millis = |key| i64::try_from(values.duration(key).as_millis()).unwrap_or(i64::MAX);
+        Timers {
+            enabled: values.bool("timerWheelEnable"),
+            precision_millis: millis("timerPrecisionMs"),
+            delay_max_millis: millis("timerMaxDelaySec"),
+            slot_max: values.number("timerCongestNumEachSlot"),
+            flush_interval: values.duration("timerFlushIntervalMs"),
+            log_file_bytes: values.number("mappedFileSizeTimerLog"),
+            recall: values.bool("recallMessageEnable"),
+            recall_when_read_only: values.bool("allowRecallWhenBrokerNotWriteable"),
+            topic_in_recall_key: values.bool("appendTopicForTimerDeleteKey"),
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! What a producer is given to take a timer message back (Java: `RecallMessageHandle`).
+
+use base64::Engine;
+use base64::alphabet::URL_SAFE;
+use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+
+use super::ids::Millis;
+
+/// Java writes the padding and reads a text without it too.
+const BASE64: GeneralPurpose = GeneralPurpose::new(
+    &URL_SAFE,
+    GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
+);
+
+/// Names one timer message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RecallHandle {
+    /// The topic that it was sent to.
+    pub topic: String,
+    /// `brokerName` of who has it.
+    pub broker: String,
+    /// The first millisecond of its slot; it can be recalled before that.
+    pub time: Millis,
+    /// Its `UNIQ_KEY`.
+    pub unique_key: String,
+}
+
+/// A text is no handle.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("recall handle is invalid")]
+#[non_exhaustive]
+pub struct InvalidHandle;
+
+impl RecallHandle {
+    /// As it is sent.
+    #[must_use]
+    pub fn encode(&self) -> String {
+        let RecallHandle { topic, broker, time, unique_key } = self;
+        BASE64.encode(format!("v1 {topic} {broker} {time} {unique_key}"))
+    }
+
+    /// Reads it.
+    ///
+    /// # Errors
+    /// It is not of that form.
+    pub fn decode(text: &str) -> Result<RecallHandle, InvalidHandle> {
+        let text = BASE64.decode(text).ok().and_then(|bytes| String::from_utf8(bytes).ok()).ok_or(InvalidHandle)?;
+        let words: Vec<&str> = text.splitn(5, ' ').collect();
+        let ["v1", topic, broker, time, unique_key] = words[..] else { return Err(InvalidHandle) };
+        // The key becomes the value of a property.
+        if unique_key.is_empty() || unique_key.contains(['\u{1}', '\u{2}']) {
+            return Err(InvalidHandle);
+        }
+        let time = Millis(time.parse().map_err(|_| InvalidHandle)?);
+        Ok(RecallHandle { topic: topic.to_owned(), broker: broker.to_owned(), time, unique_key: unique_key.to_owned() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn what_is_no_handle_is_refused() {
+        for text in ["", "v2 t b 1 k", "v1 t b 1", "v1 t b 1 ", "v1 t b soon k", "v1 t b 1 k\u{2}"] {
+            assert_eq!(RecallHandle::decode(&BASE64.encode(text)), Err(InvalidHandle), "{text:?}");
+        }
+        assert_eq!(RecallHandle::decode("v1 t b 1 k"), Err(InvalidHandle));
+    }
+
+    proptest! {
+        #[test]
+        fn a_handle_comes_back_with_or_without_padding(topic in "[!-~]{1,9}", time: i64, unique_key in "[ -~]{1,40}") {
+            let handle = RecallHandle { topic, broker: "b".to_owned(), time: Millis(time), unique_key };
+            let text = handle.encode();
+            prop_assert_eq!(RecallHandle::decode(&text), Ok(handle.clone()));
+            prop_assert_eq!(RecallHandle::decode(text.trim_end_matches('=')), Ok(handle));
+        }
+    }
+}

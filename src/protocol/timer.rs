@@ -1,0 +1,67 @@
+//! What the properties of a timer message say.
+
+use super::ids::Millis;
+use super::properties::{self, key};
+
+/// Those that concern its delivery, found in one pass; of equal names the last one counts.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Properties<'p> {
+    delay_seconds: Option<&'p str>,
+    delay_millis: Option<&'p str>,
+    deliver: Option<&'p str>,
+    /// `TIMER_OUT_MS`: a broker has given it a slot.
+    pub slot: Option<&'p str>,
+    /// `REAL_TOPIC`.
+    pub topic: Option<&'p str>,
+    /// `UNIQ_KEY`.
+    pub unique_key: Option<&'p str>,
+    /// `TIMER_DEL_UNIQKEY`: it is no message, but takes back the one of its slot with this key.
+    pub recalls: Option<&'p str>,
+    /// `TIMER_ROLL_TIMES`: a Java broker has written it again.
+    pub rolled: Option<&'p str>,
+}
+
+impl<'p> Properties<'p> {
+    /// Reads them.
+    #[must_use]
+    pub fn of(stored: &'p [u8]) -> Properties<'p> {
+        let mut found = Properties::default();
+        for (name, value) in properties::pairs(stored) {
+            let field = match std::str::from_utf8(name).unwrap_or_default() {
+                key::TIMER_DELAY_SEC => &mut found.delay_seconds,
+                key::TIMER_DELAY_MS => &mut found.delay_millis,
+                key::TIMER_DELIVER_MS => &mut found.deliver,
+                key::TIMER_OUT_MS => &mut found.slot,
+                key::REAL_TOPIC => &mut found.topic,
+                key::UNIQ_KEY => &mut found.unique_key,
+                key::TIMER_DEL_UNIQKEY => &mut found.recalls,
+                key::TIMER_ROLL_TIMES => &mut found.rolled,
+                _ => continue,
+            };
+            *field = std::str::from_utf8(value).ok();
+        }
+        found
+    }
+
+    /// Whether the producer has asked for a time of delivery.
+    #[must_use]
+    pub fn names_time(&self) -> bool {
+        self.delay_seconds.or(self.delay_millis).or(self.deliver).is_some()
+    }
+
+    /// That time, of a message that is stored at `stored`; none when it is no number.
+    #[must_use]
+    pub fn time(&self, stored: Millis) -> Option<Millis> {
+        Some(match (self.delay_seconds, self.delay_millis) {
+            (Some(seconds), _) => stored.plus(seconds.parse::<i64>().ok()?.saturating_mul(1_000)),
+            (None, Some(millis)) => stored.plus(millis.parse().ok()?),
+            (None, None) => Millis(self.deliver?.parse().ok()?),
+        })
+    }
+}
+
+/// The slot of a time: `slot < time <= slot + precision`.
+#[must_use]
+pub fn slot_of(time: Millis, precision_millis: i64) -> Millis {
+    Millis(time.plus(-1).0 / precision_millis * precision_millis)
+}
