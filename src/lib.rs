@@ -27,6 +27,9 @@ pub mod cli;
 pub mod container;
 
 #[doc(hidden)]
+pub mod proxy;
+
+#[doc(hidden)]
 pub mod cluster;
 
 pub mod remoting;

@@ -102,7 +102,7 @@ pub fn ignored_keys() -> String {
         push(&mut out, format_args!("| `{name}` | {remark} |\n"));
     }
     out.push_str(KNOWN_TO_JAVA);
-    for section in [Section::Container, Section::Namesrv, Section::Broker] {
+    for section in [Section::Container, Section::Namesrv, Section::Broker, Section::Proxy] {
         push(&mut out, format_args!("\n### {}\n\n", heading(section)));
         push_names(&mut out, section);
     }
@@ -113,6 +113,7 @@ fn heading(section: Section) -> &'static str {
     match section {
         Section::Container => "`[container]`",
         Section::Http => "`[http]`",
+        Section::Proxy => "`[proxy]` and `rmq-proxy.json`",
         Section::Namesrv => "`[namesrv]`",
         Section::Broker => "`[[broker]]`, `[defaults]` and `.conf` files",
     }

@@ -9,6 +9,7 @@ use super::keys::{Kind, Section};
 use super::naming::{Named, Naming};
 use super::outside::Outside;
 use super::properties::read_properties;
+use super::proxy;
 use super::raw::{Document, RawEntry, RawTable, RawValue, read_toml};
 use super::recognize::{is_toml, owner};
 use super::resolve::{Findings, broker_default, container_default, namesrv_default, resolve};
@@ -34,7 +35,9 @@ impl Config {
         let mut findings = Findings::default();
         let file: Arc<Path> = file.into();
         let text = properties(content);
-        let document = if is_toml(&file, &text) {
+        let document = if proxy::is_json(&file, &text) {
+            proxy::document(&file, &text, outside, &mut findings.errors)
+        } else if is_toml(&file, &text) {
             read_toml(&file, content, &mut findings.errors)
         } else {
             let document = by_owner(read_properties(&file, &text));
@@ -88,7 +91,7 @@ impl Config {
 }
 
 /// Properties in the place that a `container.toml` has for them.
-fn by_owner(table: RawTable) -> Result<Document, Error> {
+pub(super) fn by_owner(table: RawTable) -> Result<Document, Error> {
     let place = table.place.clone();
     Ok(match owner(&table)? {
         Section::Namesrv => Document { namesrv: Some(table), ..Document::default() },
@@ -104,6 +107,7 @@ fn by_owner(table: RawTable) -> Result<Document, Error> {
             let container = Some(RawTable { place: place.clone(), entries: process });
             Document { container, single: Some(RawTable { place, entries: own }), ..Document::default() }
         }
+        Section::Proxy => Document { proxy: Some(table), ..Document::default() },
         Section::Container | Section::Http => Document { container: Some(table), ..Document::default() },
     })
 }
@@ -136,8 +140,12 @@ fn build(start: &Place, document: &Document, outside: &Outside, findings: &mut F
     }
     warn_other_name_servers(&container, &brokers, &mut findings.warnings);
     let http = build_http(document, findings);
+    let proxy = document.proxy.as_ref().and_then(|table| proxy::build(table, &container, outside, findings));
+    if proxy::is_alone(document) {
+        container.ports = ContainerPorts { main: 0, fast: 0 };
+    }
     let current_dir = outside.current_dir.clone();
-    let config = Config { container, http, namesrv, brokers, naming, defaults, current_dir };
+    let config = Config { container, http, namesrv, proxy, brokers, naming, defaults, current_dir };
     check_process_ports(&config, &mut findings.errors);
     warn_unreachable(&config.container, &config.brokers, &mut findings.warnings);
     for (index, broker) in config.brokers.iter().enumerate() {
@@ -147,7 +155,7 @@ fn build(start: &Place, document: &Document, outside: &Outside, findings: &mut F
     let names_brokers = !document.brokers.is_empty()
         || document.single.is_some()
         || !config.container.values.list("brokerConfigPaths").is_empty();
-    if !names_brokers && config.namesrv.is_none() {
+    if !names_brokers && document.proxy.is_none() && config.namesrv.is_none() {
         let file = start.file.display().to_string();
         let is_javas = document.container.as_ref().is_some_and(is_own_file);
         let missing = if is_javas {
@@ -325,14 +333,19 @@ fn broker_table(table: &RawTable, outside: &Outside, findings: &mut Findings) ->
 }
 
 /// A path named in a file, relative to that file.
-fn beside(place: &Place, path: &str) -> PathBuf {
+pub(super) fn beside(place: &Place, path: &str) -> PathBuf {
     match place.file.parent() {
         Some(dir) => dir.join(path),
         None => PathBuf::from(path),
     }
 }
 
-fn read_conf(path: &Path, named_at: Option<&Place>, outside: &Outside, errors: &mut Errors) -> Option<RawTable> {
+pub(super) fn read_conf(
+    path: &Path,
+    named_at: Option<&Place>,
+    outside: &Outside,
+    errors: &mut Errors,
+) -> Option<RawTable> {
     match (outside.read)(path) {
         Ok(content) => Some(read_properties(&path.into(), &properties(&content))),
         Err(error) => {

@@ -24,6 +24,7 @@ mod load;
 mod naming;
 mod outside;
 mod properties;
+mod proxy;
 mod raw;
 mod recognize;
 mod resolve;
@@ -36,7 +37,7 @@ mod values;
 
 pub use checked::{
     Addresses, Broker, BrokerLimits, Config, Container, ContainerLimits, ContainerPorts, DelayLevels, Dledger, Flush,
-    FlushDiskType, Group, Http, KeyIndex, LogFile, Namesrv, Peer, Ports, Registration, Replication, Requests,
+    FlushDiskType, Group, Http, KeyIndex, LogFile, Namesrv, Peer, Ports, Proxy, Registration, Replication, Requests,
     Retention, Role, STORE_FILES, StoreOptions, Timers, Topics, Transfer,
 };
 pub use document::{document, ignored_keys};

@@ -74,6 +74,8 @@ pub struct Document {
     pub container: Option<RawTable>,
     /// `[http]`.
     pub http: Option<RawTable>,
+    /// `[proxy]`.
+    pub proxy: Option<RawTable>,
     /// `[namesrv]`.
     pub namesrv: Option<RawTable>,
     /// `[defaults]`.
@@ -84,7 +86,7 @@ pub struct Document {
     pub single: Option<RawTable>,
 }
 
-const TABLES: [&str; 5] = ["container", "http", "namesrv", "defaults", "broker"];
+const TABLES: [&str; 6] = ["container", "http", "namesrv", "defaults", "broker", "proxy"];
 
 /// Splits a TOML text into its tables; none when it is not TOML. Problems go to `errors`.
 pub fn read_toml(file: &Arc<Path>, content: &[u8], errors: &mut Errors) -> Option<Document> {
@@ -109,6 +111,7 @@ pub fn read_toml(file: &Arc<Path>, content: &[u8], errors: &mut Errors) -> Optio
         let slot = match name.get_ref().as_ref() {
             "container" => &mut document.container,
             "http" => &mut document.http,
+            "proxy" => &mut document.proxy,
             "namesrv" => &mut document.namesrv,
             "defaults" => &mut document.defaults,
             "broker" => {
@@ -133,7 +136,7 @@ pub fn read_toml(file: &Arc<Path>, content: &[u8], errors: &mut Errors) -> Optio
 }
 
 /// The line of the byte at `offset`, counted from 1.
-fn line_of(content: &[u8], offset: usize) -> usize {
+pub(super) fn line_of(content: &[u8], offset: usize) -> usize {
     let before = &content[..offset.min(content.len())];
     1 + before.iter().filter(|byte| **byte == b'\n').count()
 }

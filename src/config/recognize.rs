@@ -28,7 +28,7 @@ pub fn owner(table: &RawTable) -> Result<Section, Error> {
             let names = if others.is_empty() { KINDS.as_slice() } else { others };
             let mut kinds = names.iter().map(|section| kind(*section)).collect::<Vec<_>>().join(", or ");
             if others.is_empty() {
-                kinds += "; a Controller or a Proxy does not run here yet";
+                kinds += "; a Controller does not run here yet";
             }
             Err(Error::Ambiguous { file: table.place.file.display().to_string(), kinds })
         }
@@ -40,6 +40,7 @@ fn kind(section: Section) -> &'static str {
     match section {
         Section::Container => "of a container, which names its brokers in brokerConfigPaths",
         Section::Namesrv => "of a NameServer, which has kvConfigPath",
+        Section::Proxy => "of a Proxy, which is JSON",
         Section::Broker | Section::Http => "of a broker, which has brokerName",
     }
 }

@@ -304,6 +304,10 @@ fn process_ports(config: &Config) -> Vec<PortClaim> {
         let (ip, port) = (http.listen.ip(), http.listen.port());
         ports.push(claim(ip, port, "listen of [http]", place));
     }
+    if let Some(proxy) = &config.proxy {
+        let place = proxy.values.place("grpcServerPort");
+        ports.push(claim(proxy.bind, proxy.grpc_port, "grpcServerPort of [proxy]", place));
+    }
     ports
 }
 

@@ -19,6 +19,9 @@ pub fn summary(config: &Config) -> String {
     if let Some(http) = &config.http {
         line(&mut out, "http", &http.listen.to_string());
     }
+    if let Some(proxy) = &config.proxy {
+        line(&mut out, "proxy", &format!("{}:{} (gRPC)", proxy.bind, proxy.grpc_port));
+    }
     let registers = match container.namesrv_addrs.as_slice() {
         [] => "nowhere".to_owned(),
         addrs => format!("at {}", addrs.join(" and ")),

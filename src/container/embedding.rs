@@ -60,6 +60,8 @@ pub struct Addresses {
     pub http: Option<SocketAddr>,
     /// The container's own port, where brokers are added and removed.
     pub container: Option<SocketAddr>,
+    /// The Proxy's port for gRPC.
+    pub grpc: Option<SocketAddr>,
 }
 
 /// Brokers that did not start; they are tried again while the container runs.
@@ -119,6 +121,7 @@ impl Container {
         Addresses {
             name_server: self.namesrv.as_ref().map(|NameServer { port, .. }| port.address()),
             http: self.http_address(),
+            grpc: self.proxy.as_ref().map(crate::proxy::Proxy::grpc_address),
             container: self.ports.as_ref().map(|[main, _]| main.address()),
         }
     }

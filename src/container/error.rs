@@ -29,6 +29,9 @@ pub enum StartError {
     /// The NameServer inside.
     #[error("the NameServer inside did not start: {0}")]
     NameServer(#[from] namesrv::StartError),
+    /// The Proxy inside.
+    #[error(transparent)]
+    Proxy(#[from] crate::proxy::Error),
     /// Not one broker started.
     #[error("none of the {0} brokers started")]
     NoBroker(usize),

@@ -14,12 +14,12 @@
 //! 1. the runtime and the pool (`process`), sized once from the configuration;
 //! 2. the NameServer inside and its port, so that brokers find it;
 //! 3. the HTTP endpoint, so that recovery can be watched;
-//! 4. the container's own ports;
+//! 4. the container's own ports, and the Proxy's;
 //! 5. all brokers at once, each: ports, store, reception, registration.
 //!
 //! Shutdown, in this order:
 //!
-//! 1. the container's own ports close, nothing is added any more;
+//! 1. the container's own ports close, nothing is added any more; the Proxy answers the calls that it has and closes;
 //! 2. all brokers at once, each: unregistered, no more requests read, answers in flight, flushed, persisted, lock given back;
 //! 3. the NameServer inside, its port first;
 //! 4. the streams between members of DLedger groups, the registrar, the HTTP endpoint, every task that is left.
@@ -65,6 +65,7 @@ use crate::env::{Env, Tasks};
 use crate::namesrv;
 use crate::observe::http;
 use crate::protocol::requests::Port;
+use crate::proxy::Proxy;
 use crate::remoting::{Client, Limits, Service, Transport};
 
 use crate::cluster::masters::Masters;
@@ -100,6 +101,7 @@ pub struct Container {
     members: Members,
     namesrv: Option<NameServer>,
     http: Option<http::Server>,
+    proxy: Option<Proxy>,
     /// None when the process was started with the file of a broker or a NameServer.
     ports: Option<[Opened; 2]>,
     tasks: Tasks,
@@ -152,6 +154,9 @@ impl Container {
     pub async fn shutdown(self) -> Vec<String> {
         if let Some([main, fast]) = self.ports {
             tokio::join!(main.close(), fast.close());
+        }
+        if let Some(proxy) = self.proxy {
+            proxy.stop().await;
         }
         let mut unsaved = self.supervisor.stop_all().await;
         if let Some(NameServer { handle, port }) = self.namesrv {
@@ -210,12 +215,15 @@ async fn start(config: Config, outside: Outside, env: &Env) -> Result<Container,
         false => None,
     };
 
+    let proxy = config.proxy.as_ref().map(|options| Proxy::start(options, &registrar, env, &dispatch)).transpose()?;
+
     supervisor.start_all();
     // Only now: a page without brokers would say that all are ready.
     let scrape = Scrape::new(supervisor.clone(), registrar.clone(), (dispatch.clone(), members.clone()), env, &config);
+    let scrape = scrape.with_proxy(proxy.as_ref().map(Proxy::figures));
     let pages = pages::Pages::new(supervisor.clone(), registrar.clone(), env, scrape);
     let http = http.map(|bound| bound.serve(Arc::new(pages), &env.tasks));
-    Ok(Container { supervisor, registrar, members, namesrv, http, ports, tasks: env.tasks.clone() })
+    Ok(Container { supervisor, registrar, members, namesrv, http, proxy, ports, tasks: env.tasks.clone() })
 }
 
 async fn start_namesrv(

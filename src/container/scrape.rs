@@ -11,6 +11,7 @@ use crate::dispatch::{Admission, Dispatch, LATENCY_BOUNDS_MICROS, Lane};
 use crate::env::{Env, Process, TaskKind, Usage};
 use crate::observe::catalogue::{self as series, Family};
 use crate::observe::exposition::{Buckets, Exposition, Format, Owner, Rendering, Source, count};
+use crate::proxy;
 use crate::raft::Role;
 use crate::remoting::{CloseReason, Counters};
 
@@ -28,6 +29,7 @@ pub(super) struct Scrape {
     members: Members,
     env: Env,
     config: Arc<Config>,
+    proxy: Option<proxy::Figures>,
 }
 
 impl Scrape {
@@ -38,7 +40,11 @@ impl Scrape {
         env: &Env,
         config: &Arc<Config>,
     ) -> Scrape {
-        Scrape { supervisor, registrar, dispatch, members, env: env.clone(), config: Arc::clone(config) }
+        Scrape { supervisor, registrar, dispatch, members, env: env.clone(), config: Arc::clone(config), proxy: None }
+    }
+
+    pub(super) fn with_proxy(self, proxy: Option<proxy::Figures>) -> Scrape {
+        Scrape { proxy, ..self }
     }
 
     /// The page, as of now.
@@ -70,6 +76,7 @@ impl Scrape {
         }
         sources.push(self.own_ports());
         sources.push(self.process(left_out));
+        sources.extend(self.proxy.as_ref().map(|proxy| proxy.source(!self.config.brokers.is_empty())));
         Rendering::new(format, sources)
     }
 

@@ -44,6 +44,9 @@ pub(super) fn text(
     if let Some(http) = http {
         line(format!("http        http://{http}/metrics /readyz /brokers"));
     }
+    if let Some(proxy) = &config.proxy {
+        line(format!("Proxy       {} (gRPC)", SocketAddr::new(proxy.bind, proxy.grpc_port)));
+    }
     let serving = brokers.iter().filter(|broker| broker.state.is_ready()).count();
     line(format!("{serving} of {} brokers serve after {} ms", brokers.len(), took.as_millis()));
     out

@@ -116,6 +116,8 @@ families! {
         "Messages that went to the dead letter queue.";
     RPC_LATENCY = "rocketmq_rpc_latency_milliseconds" Histogram Broker ["protocol_type", "request_code", "response_code", "is_long_polling", "result"]
         "From the arrival of a request to its answer, in milliseconds.";
+    PROXY_UP = "rocketmq_proxy_up" Gauge Process ["cluster", "node_type", "node_id", "proxy_mode"]
+        "1 in a process with a Proxy; node_id is the address of its gRPC port, proxy_mode is local beside brokers, else cluster.";
     STORAGE_SIZE = "rocketmq_storage_size_bytes" Gauge Broker ["storage_type", "storage_medium"]
         "Bytes of this broker's commit log (Java: used bytes of the whole partition).";
     STORAGE_FLUSH_BEHIND = "rocketmq_storage_flush_behind_bytes" Gauge Broker ["storage_type", "storage_medium"]
@@ -233,6 +235,18 @@ families! {
         "1 when the NameServer answered the last request.";
     NAMESERVER_REGISTERED = "mqcontainer_nameserver_registered_brokers" Gauge Process ["nameserver"]
         "Brokers of this container registered there.";
+    PROXY_CALL_SECONDS = "mqcontainer_proxy_call_seconds" Histogram Process ["method", "code"]
+        "From the arrival of a gRPC call to its end, by the code that it was answered with; long polls and streams with all their time.";
+    PROXY_CONNECTIONS = "mqcontainer_proxy_connections" Gauge Process []
+        "Open gRPC connections.";
+    PROXY_SESSIONS = "mqcontainer_proxy_sessions" Gauge Process []
+        "gRPC clients that the Proxy knows.";
+    PROXY_LONG_POLLS = "mqcontainer_proxy_long_polls" Gauge Process []
+        "Calls that wait for messages.";
+    PROXY_LEASES = "mqcontainer_proxy_leases" Gauge Process []
+        "Messages that push consumers have and have not acknowledged.";
+    PROXY_BYTES = "mqcontainer_proxy_held_bytes" Gauge Process ["kind"]
+        "Bytes of gRPC requests that are not answered (request) and of responses that are not read (response).";
     PROCESS_CPU = "process_cpu_seconds_total" Counter Process []
         "CPU time of the process, user and system, in seconds.";
     PROCESS_MEMORY = "process_resident_memory_bytes" Gauge Process []

@@ -153,6 +153,17 @@ impl Client {
         }
     }
 
+    /// A new connection that nobody shares, on behalf of a client at `from`; what the server asks for goes to `service`.
+    pub(crate) async fn connect_for(
+        &self,
+        address: &str,
+        from: SocketAddr,
+        service: &Arc<dyn Service>,
+    ) -> Result<Connection, CallError> {
+        let opened = tokio::time::timeout(CONNECT_TIMEOUT, self.open(address, Some(from), service)).await;
+        opened.unwrap_or_else(|late| Err(late.into())).map_err(|error| refused(address, error.to_string()))
+    }
+
     /// Closes the connection to `address`, if there is one; the next call makes a new one.
     pub fn close(&self, address: &str, reason: &'static str) {
         if let Some(connection) = self.connected(address) {
@@ -183,7 +194,7 @@ impl Client {
             let wait = attempt.not_before - now;
             return Err(refused(address, format!("{}; next attempt in {wait:?}", attempt.last_error)));
         }
-        let opened = match tokio::time::timeout(CONNECT_TIMEOUT, self.open(address)).await {
+        let opened = match tokio::time::timeout(CONNECT_TIMEOUT, self.open(address, None, &self.shared.service)).await {
             Ok(opened) => opened,
             Err(_) => Err(io::ErrorKind::TimedOut.into()),
         };
@@ -212,16 +223,21 @@ impl Client {
     }
 
     /// Tries the addresses that a name stands for one after the other; those of this process need no socket.
-    async fn open(&self, address: &str) -> io::Result<Connection> {
+    async fn open(
+        &self,
+        address: &str,
+        from: Option<SocketAddr>,
+        service: &Arc<dyn Service>,
+    ) -> io::Result<Connection> {
         let mut failed = io::Error::other("the name has no address");
         for address in lookup_host(address).await? {
             // It has the address that a socket would have, and the port of none.
-            let from = SocketAddr::new(address.ip(), 0);
-            if let Some(connected) = self.open_local(address, from, &self.shared.service) {
+            let from = from.unwrap_or(SocketAddr::new(address.ip(), 0));
+            if let Some(connected) = self.open_local(address, from, service) {
                 return connected;
             }
             match Stream::connect(address).await {
-                Ok(stream) => return self.start(stream),
+                Ok(stream) => return self.start(stream, Arc::clone(service)),
                 Err(error) => failed = error,
             }
         }
@@ -256,9 +272,8 @@ impl Client {
         place.ok_or_else(|| io::Error::other("too many connections are open in this process"))
     }
 
-    fn start(&self, stream: Stream) -> io::Result<Connection> {
+    fn start(&self, stream: Stream, service: Arc<dyn Service>) -> io::Result<Connection> {
         let (shared, place) = (&self.shared, self.place()?);
-        let service = Arc::clone(&shared.service);
         let driver = Driver::new(stream, service, &shared.open, &shared.counters, (&shared.transport, place))?;
         let connection = driver.connection().clone();
         drop(shared.tasks.spawn(TaskKind::Connection, &shared.owner, driver.run()));

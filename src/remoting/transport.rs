@@ -106,7 +106,7 @@ impl Transport {
     }
 
     /// Each open connection has one of them.
-    pub(super) fn places(&self) -> &Arc<Places> {
+    pub(crate) fn places(&self) -> &Arc<Places> {
         &self.places
     }
 

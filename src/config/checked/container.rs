@@ -168,3 +168,126 @@ impl Namesrv {
         }
     }
 }
+
+/// `[proxy]`: the Proxy inside (Java: `ProxyConfig`).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Proxy {
+    /// `namesrvAddr`; empty means the container's.
+    pub namesrv_addrs: Vec<String>,
+    /// `bindAddress`, the container's unless given.
+    pub bind: IpAddr,
+    /// `grpcServerPort`.
+    pub grpc_port: u16,
+    /// `rocketMQClusterName`.
+    pub cluster: String,
+    /// `grpc.advertised_address`.
+    pub advertised: String,
+    /// `useEndpointPortFromRequest`.
+    pub repeats_port: bool,
+    /// `topics.auto_create`.
+    pub creates_topics: bool,
+    /// `enableTopicMessageTypeCheck`.
+    pub checks_message_type: bool,
+    /// `enableMessageBodyEmptyCheck`.
+    pub refuses_empty_body: bool,
+    /// `maxMessageSize`.
+    pub body_bytes: usize,
+    /// `maxUserPropertySize`.
+    pub property_bytes: usize,
+    /// `userPropertyMaxNum`.
+    pub property_count: usize,
+    /// `maxMessageGroupSize`.
+    pub message_group_bytes: usize,
+    /// `maxLiteTopicSize`.
+    pub lite_topic_bytes: usize,
+    /// `maxLiteRenewNumPerChannel`.
+    pub lite_unacknowledged: usize,
+    /// `maxDelayTimeMills`.
+    pub delay_max: Duration,
+    /// `maxTransactionRecoverySecond`.
+    pub recovery_max: Duration,
+    /// `defaultInvisibleTimeMills`.
+    pub lease_time: Duration,
+    /// `renewMaxTimeMillis`.
+    pub renew_max: Duration,
+    /// `minInvisibleTimeMillsForRecv`.
+    pub invisible_min: Duration,
+    /// `maxInvisibleTimeMills`.
+    pub invisible_max: Duration,
+    /// `grpcClientConsumerMinLongPollingTimeoutMillis`.
+    pub poll_min: Duration,
+    /// `grpcClientConsumerMaxLongPollingTimeoutMillis`.
+    pub poll_max: Duration,
+    /// `grpcClientConsumerLongPollingBatchSize`.
+    pub batch_size: i32,
+    /// `grpcClientProducerMaxAttempts`.
+    pub send_attempts: i32,
+    /// `grpcClientProducerBackoffInitialMillis`.
+    pub backoff_initial: Duration,
+    /// `grpcClientProducerBackoffMaxMillis`.
+    pub backoff_max: Duration,
+    /// `grpcClientProducerBackoffMultiplier`.
+    pub backoff_multiplier: u16,
+    /// `channelExpiredTimeout`.
+    pub session_timeout: Duration,
+    /// `grpcClientIdleTimeMills`.
+    pub connection_idle: Duration,
+    /// `grpcMaxInboundMessageSize`.
+    pub send_bytes: usize,
+    /// `grpcMaxConcurrentCallsPerConnection`.
+    pub calls_per_connection: u32,
+    /// `limits.sessions`.
+    pub sessions_max: usize,
+    /// `limits.long_polls`.
+    pub long_polls: usize,
+    /// `limits.request_bytes`.
+    pub request_bytes: usize,
+    /// `limits.response_bytes`.
+    pub response_bytes: usize,
+    pub(in crate::config) values: Values,
+}
+
+impl Proxy {
+    pub(in crate::config) fn from_values(values: Values) -> Proxy {
+        Proxy {
+            namesrv_addrs: values.list("namesrvAddr"),
+            bind: values.ip("bindAddress"),
+            grpc_port: values.number("grpcServerPort"),
+            cluster: values.text("rocketMQClusterName").to_owned(),
+            advertised: values.text("grpc.advertised_address").to_owned(),
+            repeats_port: values.bool("useEndpointPortFromRequest"),
+            creates_topics: values.bool("topics.auto_create"),
+            checks_message_type: values.bool("enableTopicMessageTypeCheck"),
+            refuses_empty_body: values.bool("enableMessageBodyEmptyCheck"),
+            body_bytes: values.number("maxMessageSize"),
+            property_bytes: values.number("maxUserPropertySize"),
+            property_count: values.number("userPropertyMaxNum"),
+            message_group_bytes: values.number("maxMessageGroupSize"),
+            lite_topic_bytes: values.number("maxLiteTopicSize"),
+            lite_unacknowledged: values.number("maxLiteRenewNumPerChannel"),
+            delay_max: values.duration("maxDelayTimeMills"),
+            recovery_max: values.duration("maxTransactionRecoverySecond"),
+            lease_time: values.duration("defaultInvisibleTimeMills"),
+            renew_max: values.duration("renewMaxTimeMillis"),
+            invisible_min: values.duration("minInvisibleTimeMillsForRecv"),
+            invisible_max: values.duration("maxInvisibleTimeMills"),
+            poll_min: values.duration("grpcClientConsumerMinLongPollingTimeoutMillis"),
+            poll_max: values.duration("grpcClientConsumerMaxLongPollingTimeoutMillis"),
+            batch_size: values.number("grpcClientConsumerLongPollingBatchSize"),
+            send_attempts: values.number("grpcClientProducerMaxAttempts"),
+            backoff_initial: values.duration("grpcClientProducerBackoffInitialMillis"),
+            backoff_max: values.duration("grpcClientProducerBackoffMaxMillis"),
+            backoff_multiplier: values.number("grpcClientProducerBackoffMultiplier"),
+            session_timeout: values.duration("channelExpiredTimeout"),
+            connection_idle: values.duration("grpcClientIdleTimeMills"),
+            send_bytes: values.number("grpcMaxInboundMessageSize"),
+            calls_per_connection: values.number("grpcMaxConcurrentCallsPerConnection"),
+            sessions_max: values.number("limits.sessions"),
+            long_polls: values.number("limits.long_polls"),
+            request_bytes: values.number("limits.request_bytes"),
+            response_bytes: values.number("limits.response_bytes"),
+            values,
+        }
+    }
+}

@@ -57,6 +57,7 @@ pub(super) fn names(section: Section) -> impl Iterator<Item = &'static str> {
     let lists: &[&'static str] = match section {
         Section::Container => &[CONTAINER_CONFIG, NETTY_SERVER_CONFIG, NETTY_CLIENT_CONFIG],
         Section::Http => &[],
+        Section::Proxy => &[super::proxy::JAVA, AUTH_CONFIG],
         Section::Namesrv => &[NAMESRV_CONFIG, NETTY_SERVER_CONFIG, NETTY_CLIENT_CONFIG],
         Section::Broker => &[
             BROKER_CONFIG,

@@ -5,6 +5,7 @@ mod container;
 mod dledger;
 mod group;
 mod java;
+mod proxy;
 mod replication;
 mod store;
 mod timers;
@@ -22,11 +23,14 @@ pub enum Section {
     Namesrv,
     /// `[defaults]`, `[[broker]]` and `.conf` files.
     Broker,
+    /// `[proxy]` and `rmq-proxy.json`.
+    Proxy,
 }
 
 impl Section {
     /// All, in the order of `container.toml`.
-    pub const ALL: [Section; 4] = [Section::Container, Section::Http, Section::Namesrv, Section::Broker];
+    pub const ALL: [Section; 5] =
+        [Section::Container, Section::Http, Section::Namesrv, Section::Broker, Section::Proxy];
 
     /// As it is written in messages.
     #[must_use]
@@ -36,6 +40,7 @@ impl Section {
             Section::Http => "[http]",
             Section::Namesrv => "[namesrv]",
             Section::Broker => "[[broker]]",
+            Section::Proxy => "[proxy]",
         }
     }
 
@@ -44,6 +49,7 @@ impl Section {
         let tables: &[&[Key]] = match self {
             Section::Container => &[container::CONTAINER],
             Section::Http => &[container::HTTP],
+            Section::Proxy => &[proxy::KEYS],
             Section::Namesrv => &[container::NAMESRV],
             Section::Broker => {
                 &[broker::KEYS, store::KEYS, timers::KEYS, replication::KEYS, group::KEYS, dledger::KEYS]
@@ -57,6 +63,7 @@ impl Section {
     pub fn refused(self) -> &'static [Refused] {
         match self {
             Section::Broker => java::REFUSED,
+            Section::Proxy => proxy::REFUSED,
             _ => &[],
         }
     }

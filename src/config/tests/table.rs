@@ -104,6 +104,7 @@ fn commented_lines_of_container_toml_show_defaults() {
                 "container.limits" => (Some(Section::Container), "limits."),
                 "container.log" => (Some(Section::Container), "log."),
                 "http" => (Some(Section::Http), ""),
+                "proxy" => (Some(Section::Proxy), ""),
                 "namesrv" => (Some(Section::Namesrv), ""),
                 "defaults" | "broker" => (Some(Section::Broker), ""),
                 "broker.limits" => (Some(Section::Broker), "limits."),

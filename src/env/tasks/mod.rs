@@ -54,6 +54,8 @@ pub enum TaskKind {
     ContainerRequest,
     /// Serves the HTTP endpoint. Cancel: closes. Error: closes that connection.
     Http,
+    /// Serves one call of a client of the Proxy, or looks after its session. Cancel: long calls end, short ones are answered.
+    Proxy,
     /// Produces load in `mqcontainer bench`.
     Load,
 }

@@ -11,6 +11,7 @@ pub mod data_version;
 pub mod epochs;
 pub mod group;
 pub mod heartbeat;
+pub mod lite;
 pub mod lock;
 pub mod progress;
 pub mod queue_ends;

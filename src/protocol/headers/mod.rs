@@ -14,6 +14,7 @@ pub mod container;
 pub mod controller;
 pub mod group_admin;
 pub mod lease;
+pub mod lite;
 pub mod namesrv;
 pub mod offset;
 pub mod pop;

@@ -1,0 +1,124 @@
+//! Calls to brokers, and which of them have failed lately.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+use tokio::sync::Semaphore;
+
+use super::api::Code;
+use super::routes::{Master, Routes};
+use super::{Error, locked};
+use crate::env::Clock;
+use crate::protocol::codes::response;
+use crate::protocol::command::{Command, ExtFields};
+use crate::protocol::json;
+use crate::remoting::{CallError, Client, Connection, Service};
+
+/// How long a server may take for a question, which is what clients allow by default.
+pub(super) const ANSWER_PATIENCE: Duration = Duration::from_secs(3);
+
+/// Connections of one kind to a broker. The next is opened when those before it are full, as calls that share one share its writes.
+const LANES: usize = 16;
+
+/// Calls on one of them.
+const CALLS_PER_LANE: usize = 512;
+
+/// How long sends avoid a broker that has failed.
+const AVOIDED_FOR: Duration = Duration::from_secs(10);
+
+type Lanes = [(Client, Semaphore); LANES];
+
+/// The connections to brokers.
+pub(super) struct Brokers {
+    sends: Lanes,
+    others: Lanes,
+    /// Opens the links of single clients.
+    links: Client,
+    /// Addresses, each with the time until which it is avoided.
+    failed: Mutex<Vec<(Arc<str>, Duration)>>,
+    routes: Arc<Routes>,
+    clock: Arc<dyn Clock>,
+}
+
+impl Brokers {
+    pub(super) fn new(client: &dyn Fn() -> Client, routes: &Arc<Routes>, clock: &Arc<dyn Clock>) -> Brokers {
+        let lanes = || std::array::from_fn(|_| (client(), Semaphore::new(CALLS_PER_LANE)));
+        let (routes, clock) = (Arc::clone(routes), Arc::clone(clock));
+        Brokers { sends: lanes(), others: lanes(), links: client(), failed: Mutex::default(), routes, clock }
+    }
+
+    /// Has a message stored.
+    pub(super) async fn send(&self, master: &Master, command: Command, patience: Duration) -> Result<Command, Error> {
+        self.noting(master, call(&self.sends, master, command, patience).await)
+    }
+
+    /// Any other request that is answered at once.
+    pub(super) async fn ask(&self, master: &Master, command: Command) -> Result<Command, Error> {
+        self.noting(master, call(&self.others, master, command, ANSWER_PATIENCE).await)
+    }
+
+    /// A connection for the client at `from` alone.
+    pub(super) async fn link(
+        &self,
+        master: &Master,
+        from: SocketAddr,
+        service: Arc<dyn Service>,
+    ) -> Result<Connection, Error> {
+        self.noting(master, self.links.connect_for(&master.address, from, &service).await.map_err(Error::from))
+    }
+
+    pub(super) fn is_well(&self, master: &Master) -> bool {
+        !locked(&self.failed)
+            .iter()
+            .any(|(address, until)| *address == master.address && self.clock.monotonic() < *until)
+    }
+
+    /// Passes an outcome on, and remembers if it says that the broker is gone or leads no longer.
+    fn noting<T>(&self, master: &Master, outcome: Result<T, Error>) -> Result<T, Error> {
+        use response::{NO_PERMISSION, SERVICE_NOT_AVAILABLE, SLAVE_NOT_AVAILABLE};
+        let has_failed = matches!(
+            outcome,
+            Err(Error::Call(CallError::Connect { .. } | CallError::Closed(_) | CallError::Timeout { .. })
+                | Error::Broker { code: SERVICE_NOT_AVAILABLE | SLAVE_NOT_AVAILABLE | NO_PERMISSION, .. })
+        );
+        if has_failed {
+            let (now, mut failed) = (self.clock.monotonic(), locked(&self.failed));
+            failed.retain(|(address, until)| *address != master.address && now < *until);
+            failed.push((Arc::clone(&master.address), now + AVOIDED_FOR));
+            self.routes.expire();
+        }
+        outcome
+    }
+}
+
+async fn call(lanes: &Lanes, master: &Master, command: Command, patience: Duration) -> Result<Command, Error> {
+    let lane = lanes.iter().find_map(|(client, calls)| Some((client, calls.try_acquire().ok()?)));
+    let (client, _call) =
+        lane.ok_or_else(|| Error::refused(Code::TooManyRequests, "too many calls wait for brokers"))?;
+    success(client.call(&master.address, command, patience).await?)
+}
+
+/// A request with the fields that `header` writes.
+pub(super) fn command(code: i32, header: impl FnOnce(&mut ExtFields)) -> Command {
+    let mut command = Command { code, ext: ExtFields::with_capacity(16, 512), ..Command::default() };
+    header(&mut command.ext);
+    command
+}
+
+/// A request or response that is all body.
+pub(super) fn with_body(code: i32, body: &impl serde::Serialize) -> Command {
+    Command { code, body: json::to_java(body).into(), ..Command::default() }
+}
+
+pub(super) fn success(answer: Command) -> Result<Command, Error> {
+    match answer.code {
+        response::SUCCESS => Ok(answer),
+        code => Err(Error::Broker { code, remark: answer.remark.unwrap_or_default() }),
+    }
+}
+
+pub(super) fn body_of<T: DeserializeOwned>(answer: Command) -> Result<T, Error> {
+    json::from_java(&success(answer)?.body.to_bytes()).map_err(Error::unreadable)
+}

@@ -1,0 +1,111 @@
+//! What goes wrong, and the code that a gRPC client gets for it.
+
+use super::api::{Code, Status};
+use crate::dispatch;
+use crate::protocol::codes::{response, response_name};
+use crate::remoting::{CallError, PushError};
+
+/// Characters of a reason, which may repeat what a client has sent.
+const REASON_MAX: usize = 512;
+
+/// Why the Proxy did not start, or did not do what a client asked for.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// One of its ports.
+    #[error(transparent)]
+    Port(#[from] dispatch::Error),
+    /// The request is wrong.
+    #[error("{1}")]
+    Refused(Code, String),
+    /// The limit of this name is reached.
+    #[error("the Proxy has reached {0}, try again later")]
+    Busy(&'static str),
+    /// The NameServer does not know this topic.
+    #[error("no broker has the topic {0}: create it with mqadmin updateTopic")]
+    NoRoute(String),
+    /// The brokers do not know this group.
+    #[error("no broker has the group {0}: create it with mqadmin updateSubGroup")]
+    NoGroup(String),
+    /// Nobody serves this broker name.
+    #[error("the NameServers know no master of {0}")]
+    NoMaster(String),
+    /// There is nobody to ask.
+    #[error("{0}")]
+    Unreachable(String),
+    /// A broker gave no answer.
+    #[error(transparent)]
+    Call(#[from] CallError),
+    /// A broker said no.
+    #[error("the broker answers {} ({code}): {remark}", response_name(*.code).unwrap_or("an unknown code"))]
+    Broker {
+        /// Its response code.
+        code: i32,
+        /// Its reason.
+        remark: String,
+    },
+    /// A server's answer makes no sense.
+    #[error("an answer to the Proxy cannot be read: {0}")]
+    Unreadable(String),
+}
+
+/// Refuses the request with this code and reason unless the condition holds.
+macro_rules! require {
+    ($holds:expr, $code:ident, $($reason:tt)+) => {
+        let holds: bool = $holds;
+        if !holds {
+            return Err($crate::proxy::Error::Refused($crate::proxy::api::Code::$code, format!($($reason)+)));
+        }
+    };
+}
+pub(super) use require;
+
+impl Error {
+    pub(super) fn refused(code: Code, reason: impl ToString) -> Error {
+        Error::Refused(code, reason.to_string())
+    }
+
+    pub(super) fn unreadable(reason: impl ToString) -> Error {
+        Error::Unreadable(reason.to_string())
+    }
+
+    /// Whether somebody who knows has said that there is no such thing.
+    pub(super) fn is_absence(&self) -> bool {
+        matches!(self, Error::NoRoute(_) | Error::NoGroup(_))
+    }
+
+    pub(super) fn status(&self) -> Status {
+        Status { code: self.code().into(), message: self.to_string().chars().take(REASON_MAX).collect() }
+    }
+
+    pub(super) fn code(&self) -> Code {
+        match self {
+            Error::Refused(code, _) => *code,
+            Error::NoRoute(_) => Code::TopicNotFound,
+            Error::NoGroup(_) => Code::IllegalConsumerGroup,
+            Error::Busy(_) | Error::Call(CallError::TooManyCalls { .. } | CallError::Push(PushError::Full { .. })) => {
+                Code::TooManyRequests
+            }
+            Error::Call(CallError::Push(PushError::TooLong { .. })) => Code::MessageBodyTooLarge,
+            Error::Call(CallError::Timeout { .. }) => Code::ProxyTimeout,
+            Error::Broker { code, .. } => match *code {
+                response::SYSTEM_BUSY | response::POLLING_FULL | response::FLOW_CONTROL => Code::TooManyRequests,
+                response::REQUEST_CODE_NOT_SUPPORTED => Code::NotImplemented,
+                response::FLUSH_DISK_TIMEOUT => Code::MasterPersistenceTimeout,
+                response::FLUSH_SLAVE_TIMEOUT => Code::SlavePersistenceTimeout,
+                response::SLAVE_NOT_AVAILABLE => Code::HaNotAvailable,
+                response::MESSAGE_ILLEGAL | response::INVALID_PARAMETER | response::ILLEGAL_OPERATION => {
+                    Code::BadRequest
+                }
+                response::NO_PERMISSION => Code::Forbidden,
+                response::TOPIC_NOT_EXIST => Code::TopicNotFound,
+                response::SUBSCRIPTION_PARSE_FAILED => Code::IllegalFilterExpression,
+                response::SUBSCRIPTION_GROUP_NOT_EXIST => Code::ConsumerGroupNotFound,
+                response::LMQ_QUOTA_EXCEEDED => Code::LiteTopicQuotaExceeded,
+                response::LITE_SUBSCRIPTION_QUOTA_EXCEEDED => Code::LiteSubscriptionQuotaExceeded,
+                _ => Code::InternalServerError,
+            },
+            _ => Code::InternalServerError,
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! From the path of a call to who serves it.
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use super::call::{REQUEST_MAX, SMALL, decode};
+use super::frames::fields;
+use super::{Call, Failure, health, reflection};
+use crate::env::TaskKind;
+use crate::proxy::api::{self, Code};
+use crate::proxy::service::{self, BATCH_MAX};
+
+pub(super) const MESSAGING: &str = "apache.rocketmq.v2.MessagingService";
+pub(super) const HEALTH: &str = "grpc.health.v1.Health";
+pub(super) const REFLECTION: &str = "grpc.reflection.v1.ServerReflection";
+
+/// The same messages under the name that older tools know.
+const REFLECTION_ALPHA: &str = "grpc.reflection.v1alpha.ServerReflection";
+
+/// Serves a call, and says with which code.
+type Handler = for<'c> fn(&'c mut Call) -> Pin<Box<dyn Future<Output = Result<Code, Failure>> + Send + 'c>>;
+
+/// A method with one request and one response, which carries an error as its status; without one it says OK.
+macro_rules! unary {
+    ($serve:path => $response:ident) => {
+        unary!($serve => $response, |call| call.requests.one())
+    };
+    ($serve:path => $response:ident, |$call:ident| $read:expr) => {
+        |$call| Box::pin(async move {
+            let request = $read.await?;
+            let served = match $call.caller.id() {
+                Ok(_) => $serve(&$call.caller, &request).await,
+                Err(error) => Err(error),
+            };
+            let (mut response, status) = match served {
+                Ok(response) => (response, Code::Ok.into()),
+                Err(error) => (api::$response::default(), error.status()),
+            };
+            let code = response.status.get_or_insert(status).code();
+            $call.responses.send(&response).await.map(|()| code)
+        })
+    };
+}
+
+#[rustfmt::skip]
+const METHODS: &[(&str, &str, Handler)] = &[
+    (MESSAGING, "SendMessage", unary!(service::send => SendMessageResponse, |call| read_send(call))),
+    (MESSAGING, "AckMessage", unary!(service::acknowledge => AckMessageResponse)),
+    (MESSAGING, "ReceiveMessage", |call| Box::pin(service::receive(call))),
+    (MESSAGING, "ChangeInvisibleDuration", unary!(service::change_invisible => ChangeInvisibleDurationResponse)),
+    (MESSAGING, "ForwardMessageToDeadLetterQueue", unary!(service::dead_letter => ForwardMessageToDeadLetterQueueResponse)),
+    (MESSAGING, "EndTransaction", unary!(service::end_transaction => EndTransactionResponse)),
+    (MESSAGING, "RecallMessage", unary!(service::recall => RecallMessageResponse)),
+    (MESSAGING, "QueryRoute", unary!(service::route => QueryRouteResponse)),
+    (MESSAGING, "QueryAssignment", unary!(service::assignment => QueryAssignmentResponse)),
+    (MESSAGING, "Heartbeat", unary!(service::heartbeat => HeartbeatResponse)),
+    (MESSAGING, "Telemetry", |call| Box::pin(service::telemetry(call))),
+    (MESSAGING, "NotifyClientTermination", unary!(service::terminate => NotifyClientTerminationResponse)),
+    (MESSAGING, "SyncLiteSubscription", unary!(service::sync_lite => SyncLiteSubscriptionResponse)),
+    (HEALTH, "Check", |call| Box::pin(health::check(call))),
+    (HEALTH, "Watch", |call| Box::pin(health::watch(call))),
+    (REFLECTION, "ServerReflectionInfo", |call| Box::pin(reflection::serve(call))),
+    (REFLECTION_ALPHA, "ServerReflectionInfo", |call| Box::pin(reflection::serve(call))),
+];
+
+/// Gives a call a task of its own.
+pub(super) fn start(mut call: Box<Call>) {
+    let peer = Arc::clone(&call.caller.peer);
+    peer.shared.spawn(TaskKind::Proxy, async move {
+        let path = call.caller.uri.path();
+        let named = path.trim_start_matches('/').split_once('/');
+        let (method, outcome) = match METHODS.iter().find(|(service, method, _)| named == Some((service, method))) {
+            Some((_, method, serve)) => (*method, serve(&mut call).await),
+            None => ("unknown", Err(Failure::Unimplemented(format!("{path} is not served")))),
+        };
+        let code = outcome.as_ref().map_or_else(|failure| failure.status().1, Code::as_str_name);
+        let shared = call.caller.shared();
+        shared.metrics.record(method, code, shared.steady().saturating_sub(call.caller.began));
+        call.responses.end(outcome.as_ref().err());
+    });
+}
+
+/// A send may be long for the sake of its bodies only: all else takes many times its bytes once it is decoded.
+async fn read_send(call: &mut Call) -> Result<api::SendMessageRequest, Failure> {
+    const MESSAGES_FIELD: u32 = 1;
+    const BODY_FIELD: u32 = 4;
+    let request = call.requests.only_frame(call.caller.shared().options.send_bytes).await?;
+    if request.len() > SMALL {
+        let messages = || fields(&request, MESSAGES_FIELD);
+        let bodies = messages().filter_map(|message| fields(message, BODY_FIELD).next()).map(<[u8]>::len);
+        if messages().nth(BATCH_MAX).is_some() || request.len() - bodies.sum::<usize>() > REQUEST_MAX {
+            let reason =
+                format!("a send has at most {BATCH_MAX} messages, and {REQUEST_MAX} bytes besides their bodies");
+            return Err(Failure::ResourceExhausted(reason));
+        }
+    }
+    decode(request)
+}

@@ -1,0 +1,136 @@
+//! The port of gRPC, and the life of one connection.
+
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::{Context, Waker};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
+
+use super::{Call, methods};
+use crate::env::{Acceptor, Arrival, Stream, TaskKind};
+use crate::proxy::Shared;
+use crate::proxy::budget::Account;
+
+/// How long a connection may take to begin with HTTP/2.
+const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(10);
+
+/// How long one that was told to go away may take to finish its calls.
+const GOODBYE_PATIENCE: Duration = Duration::from_secs(2);
+
+/// Bytes that a client may send ahead, on a stream and on its connection.
+const WINDOW: u32 = 1 << 20;
+
+/// Bytes of the headers of a call.
+const HEADERS_MAX: u32 = 16 * 1024;
+
+/// What the calls of one connection share.
+pub(in crate::proxy) struct Peer {
+    pub shared: Arc<Shared>,
+    pub remote: SocketAddr,
+    pub local: SocketAddr,
+    pub requests: Arc<Account>,
+    pub responses: Arc<Account>,
+    /// Fewer than it may have streams, so that an ack always finds one.
+    pub long_polls: Semaphore,
+}
+
+/// Accepts until the Proxy stops.
+pub(in crate::proxy) async fn accept(shared: Arc<Shared>, port: TcpListener) {
+    let mut acceptor = Acceptor::new(port, &shared.owner, shared.transport.places());
+    loop {
+        let arrived = tokio::select! {
+            () = shared.env.tasks.cancelled() => return,
+            arrived = acceptor.next() => arrived,
+        };
+        if let Ok(Arrival { stream, place }) = arrived {
+            let own = Arc::clone(&shared);
+            shared.spawn(TaskKind::Connection, async move {
+                serve(own, stream).await;
+                drop(place);
+            });
+        }
+    }
+}
+
+/// Serves one connection until it ends.
+pub(in crate::proxy) async fn serve(shared: Arc<Shared>, stream: Stream) {
+    let calls = shared.options.calls_per_connection;
+    let peer = Arc::new(Peer {
+        remote: stream.remote(),
+        local: stream.local().unwrap_or(shared.grpc_address),
+        requests: shared.request_bytes.account(),
+        responses: shared.response_bytes.account(),
+        long_polls: Semaphore::new(calls as usize / 2),
+        shared: Arc::clone(&shared),
+    });
+    let Some(mut connection) = Box::pin(handshake(&shared, stream)).await else { return };
+    shared.metrics.connections.fetch_add(1, Relaxed);
+    if let Err(error) = take_calls(&peer, &mut connection).await {
+        tracing::debug!(remote = %peer.remote, %error, "gRPC connection failed");
+    }
+    shared.metrics.connections.fetch_sub(1, Relaxed);
+}
+
+type Connection = h2::server::Connection<Stream, Bytes>;
+
+async fn handshake(shared: &Shared, stream: Stream) -> Option<Connection> {
+    let handshake = h2::server::Builder::new()
+        .max_concurrent_streams(shared.options.calls_per_connection)
+        .initial_window_size(WINDOW)
+        .initial_connection_window_size(WINDOW)
+        .max_header_list_size(HEADERS_MAX)
+        .handshake(stream);
+    tokio::select! {
+        () = shared.env.tasks.cancelled() => None,
+        done = timeout(HANDSHAKE_PATIENCE, handshake) => done.ok()?.ok(),
+    }
+}
+
+async fn take_calls(peer: &Arc<Peer>, connection: &mut Connection) -> Result<(), h2::Error> {
+    let options = &peer.shared.options;
+    // A group of its own, so that connections do not meet at one lock whenever they wake.
+    let tasks = peer.shared.env.tasks.child();
+    let (mut stops, mut timer) = (pin!(tasks.cancelled()), pin!(sleep(options.connection_idle)));
+    let mut pings = connection.ping_pong();
+    let (mut was_used, mut is_closing) = (false, false);
+    let open_calls = || Arc::strong_count(peer) - 1;
+    loop {
+        tokio::select! {
+            accepted = connection.accept() => {
+                let Some((request, mut respond)) = accepted.transpose()? else { return Ok(()) };
+                was_used = true;
+                // The work of a call goes on when its client has cancelled it, which HTTP/2 does not count.
+                match open_calls() / 2 < options.calls_per_connection as usize {
+                    true => methods::start(Call::new(peer, request, respond)),
+                    false => respond.send_reset(h2::Reason::REFUSED_STREAM),
+                }
+                continue;
+            }
+            () = &mut stops, if !is_closing => {}
+            () = &mut timer => {
+                if is_closing {
+                    return Ok(());
+                }
+                if std::mem::take(&mut was_used) || open_calls() > 0 && pings.as_mut().is_some_and(ping_again) {
+                    timer.set(sleep(options.connection_idle));
+                    continue;
+                }
+            }
+        }
+        is_closing = true;
+        connection.graceful_shutdown();
+        timer.set(sleep(GOODBYE_PATIENCE));
+    }
+}
+
+/// Whether the last ping was answered: only then another one can be sent.
+fn ping_again(pings: &mut h2::PingPong) -> bool {
+    drop(pings.poll_pong(&mut Context::from_waker(Waker::noop())));
+    pings.send_ping(h2::Ping::opaque()).is_ok()
+}

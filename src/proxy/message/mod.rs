@@ -1,0 +1,50 @@
+//! Messages between gRPC's form and the brokers'. Pure.
+//!
+//! ```text
+//! api::Message --sent: checks--> properties, flags, body --> broker --> record --delivered--> api::Message
+//! ```
+//!
+//! Invariant: the properties are those that Java's Proxy stores, so consumers of both protocols read what producers of both have sent.
+
+mod delivered;
+mod sent;
+
+pub(super) use delivered::{delivered, id_of};
+pub(super) use sent::{Sent, check_lite_topic};
+
+use super::api::MessageType;
+use crate::protocol::properties::{self, key};
+
+/// Whether a property is the system's: users neither set nor see it (Java: `MessageConst.STRING_HASH_SET`).
+#[rustfmt::skip]
+fn is_reserved(name: &str) -> bool {
+    use key::*;
+    matches!(
+        name,
+        TRACE_SWITCH | MSG_REGION | KEYS | TAGS | WAIT_STORE_MSG_OK | DELAY_TIME_LEVEL | RETRY_TOPIC | ORIGIN_GROUP
+            | REAL_TOPIC | REAL_QUEUE_ID | TRANSACTION_PREPARED | PRODUCER_GROUP | MIN_OFFSET | MAX_OFFSET | BUYER_ID
+            | ORIGIN_MESSAGE_ID | TRANSFER_FLAG | CORRECTION_FLAG | MQ2_FLAG | RECONSUME_TIME | UNIQ_KEY
+            | MAX_RECONSUME_TIMES | CONSUME_START_TIMESTAMP | POP_CK | POP_CK_OFFSET | FIRST_POP_TIME
+            | TRANSACTION_PREPARED_QUEUE_OFFSET | DUP_INFO | EXTEND_UNIQ_INFO | INSTANCE_ID | CORRELATION_ID
+            | MESSAGE_REPLY_TO_CLIENT | MESSAGE_TTL | REPLY_MESSAGE_ARRIVE_TIME | PUSH_REPLY_TIME | CLUSTER
+            | MESSAGE_TYPE | INNER_MULTI_QUEUE_OFFSET | TIMER_DELAY_MS | TIMER_DELAY_SEC | TIMER_DELIVER_MS
+            | TIMER_ENQUEUE_MS | TIMER_DEQUEUE_MS | TIMER_ROLL_TIMES | TIMER_OUT_MS | TIMER_DEL_UNIQKEY
+            | TIMER_DELAY_LEVEL | BORN_HOST | BORN_TIMESTAMP | DLQ_ORIGIN_TOPIC | DLQ_ORIGIN_MESSAGE_ID | CRC32
+            | PRIORITY | LITE_TOPIC
+    )
+}
+
+/// The type that properties give a message; of several the first in Java's order.
+fn type_of(properties: &str) -> MessageType {
+    let ranked = properties::iter(properties).filter_map(|(name, value)| match name {
+        key::TRANSACTION_PREPARED if value.eq_ignore_ascii_case("true") => Some((0, MessageType::Transaction)),
+        key::DELAY_TIME_LEVEL | key::TIMER_DELIVER_MS | key::TIMER_DELAY_SEC | key::TIMER_DELAY_MS => {
+            Some((1, MessageType::Delay))
+        }
+        key::SHARDING_KEY => Some((2, MessageType::Fifo)),
+        key::PRIORITY => Some((3, MessageType::Priority)),
+        key::LITE_TOPIC => Some((4, MessageType::Lite)),
+        _ => None,
+    });
+    ranked.min().map_or(MessageType::Normal, |(_, kind)| kind)
+}

@@ -1,0 +1,180 @@
+//! From a producer's message to what a broker stores.
+
+use bytes::Bytes;
+
+use super::{is_reserved, type_of};
+use crate::config::Proxy as Options;
+use crate::protocol::ids::Millis;
+use crate::protocol::properties::{self, key};
+use crate::protocol::sys_flag;
+use crate::proxy::api::{Code, Encoding, Message, MessageType, SystemProperties, Timestamp};
+use crate::proxy::error::require;
+use crate::proxy::{Error, millis};
+
+/// A message that has passed all checks that need no broker.
+pub(in crate::proxy) struct Sent<'a> {
+    pub id: &'a str,
+    pub kind: MessageType,
+    /// Messages with the same key go to the same queue.
+    pub order_key: Option<&'a str>,
+    pub born: Millis,
+    pub sys_flag: i32,
+    pub properties: String,
+    pub body: &'a Bytes,
+}
+
+impl<'a> Sent<'a> {
+    pub fn check(message: &'a Message, topic: &str, options: &Options, now: Millis) -> Result<Sent<'a>, Error> {
+        let (length, limit) = (message.body.len(), options.body_bytes);
+        require!(length > 0 || !options.refuses_empty_body, MessageBodyEmpty, "the message has no body");
+        require!(length <= limit, MessageBodyTooLarge, "the body has {length} bytes, maxMessageSize is {limit}");
+        let system = message.system_properties.as_ref().filter(|system| is_word(&system.message_id));
+        let system =
+            system.ok_or_else(|| Error::refused(Code::IllegalMessageId, format!("the message id {NO_WORD}")))?;
+        check_user_part(message, system, options)?;
+        check_system_part(system, options, now)?;
+        let born = system.born_timestamp.map_or(now, Timestamp::millis);
+        let properties = properties_of(message, system, topic, born);
+        let (length, limit) = (properties.len(), properties::LENGTH_MAX);
+        require!(
+            length <= limit,
+            MessagePropertiesTooLarge,
+            "all properties have {length} bytes, a record takes {limit}"
+        );
+        let kind = type_of(&properties);
+        let compressed = if system.body_encoding() == Encoding::Gzip { sys_flag::COMPRESSED } else { 0 };
+        let prepared = if kind == MessageType::Transaction { sys_flag::TRANSACTION_PREPARED } else { 0 };
+        let order_key = [system.message_group(), system.lite_topic()].into_iter().find(|key| !key.is_empty());
+        Ok(Sent {
+            id: &system.message_id,
+            kind,
+            order_key,
+            born,
+            sys_flag: compressed | prepared,
+            properties,
+            body: &message.body,
+        })
+    }
+}
+
+pub(in crate::proxy) fn check_lite_topic(name: &str, options: &Options) -> Result<(), Error> {
+    let limit = options.lite_topic_bytes;
+    let is_name = (1..=limit).contains(&name.len())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
+    require!(is_name, IllegalLiteTopic, "a lite topic has 1 to {limit} letters, digits, _ and -, unlike {name:?}");
+    Ok(())
+}
+
+const NO_WORD: &str = "is blank or has a control character";
+
+/// Control characters separate stored properties.
+fn is_plain(text: &str) -> bool {
+    !text.chars().any(char::is_control)
+}
+
+fn is_word(text: &str) -> bool {
+    is_plain(text) && !text.trim().is_empty()
+}
+
+fn check_user_part(message: &Message, system: &SystemProperties, options: &Options) -> Result<(), Error> {
+    let (count, limit) = (message.user_properties.len(), options.property_count);
+    require!(count <= limit, MessagePropertiesTooLarge, "there are {count} properties, userPropertyMaxNum is {limit}");
+    let tag = system.tag();
+    require!(tag.is_empty() || is_word(tag) && !tag.contains('|'), IllegalMessageTag, "the tag {tag:?} {NO_WORD} or |");
+    let mut bytes = tag.len();
+    for (name, value) in &message.user_properties {
+        require!(!is_reserved(name), IllegalMessagePropertyKey, "the property {name} is the system's");
+        require!(
+            is_plain(name) && is_plain(value),
+            IllegalMessagePropertyKey,
+            "the property {name:?} has a control character"
+        );
+        bytes += name.len() + value.len();
+    }
+    for key in &system.keys {
+        require!(key.is_empty() || is_word(key), IllegalMessageKey, "the key {key:?} {NO_WORD}");
+        bytes += key.len();
+    }
+    let limit = options.property_bytes;
+    require!(
+        bytes <= limit,
+        MessagePropertiesTooLarge,
+        "properties, tag and keys have {bytes} bytes, maxUserPropertySize is {limit}"
+    );
+    Ok(())
+}
+
+fn check_system_part(system: &SystemProperties, options: &Options, now: Millis) -> Result<(), Error> {
+    let (group, limit) = (system.message_group(), options.message_group_bytes);
+    require!(group.is_empty() || is_word(group), IllegalMessageGroup, "the message group {group:?} {NO_WORD}");
+    require!(
+        limit == 0 || group.len() < limit,
+        IllegalMessageGroup,
+        "a message group has fewer than {limit} bytes (maxMessageGroupSize)"
+    );
+    if !system.lite_topic().is_empty() {
+        check_lite_topic(system.lite_topic(), options)?;
+    }
+    let (delay, limit) =
+        (system.delivery_timestamp.map_or(0, |time| time.millis().since(now)), millis(options.delay_max));
+    require!(
+        limit == 0 || delay <= limit,
+        IllegalDeliveryTime,
+        "the delay is {delay} ms, maxDelayTimeMills is {limit}"
+    );
+    let (wait, limit) = (
+        system.orphaned_transaction_recovery_duration.map_or(0, |time| time.seconds),
+        millis(options.recovery_max) / 1_000,
+    );
+    require!(
+        limit == 0 || wait <= limit,
+        BadRequest,
+        "the first check is to wait {wait} s, maxTransactionRecoverySecond is {limit}"
+    );
+    require!(system.priority() >= 0, BadRequest, "the priority is negative");
+    require!(
+        is_plain(&system.born_host) && is_plain(system.trace_context()),
+        BadRequest,
+        "the born host or the trace context has a control character"
+    );
+    Ok(())
+}
+
+fn properties_of(message: &Message, system: &SystemProperties, topic: &str, born: Millis) -> String {
+    let is_transaction = system.message_type() == MessageType::Transaction;
+    let recovery = system.orphaned_transaction_recovery_duration.filter(|_| is_transaction);
+    let texts = [
+        (key::UNIQ_KEY, system.message_id.as_str()),
+        (key::TAGS, system.tag()),
+        (key::KEYS, &system.keys.join(" ")),
+        // Producers of gRPC have no group: any producer of the topic answers for a transaction.
+        (key::PRODUCER_GROUP, topic),
+        (key::TRANSACTION_PREPARED, if is_transaction { "true" } else { "" }),
+        (key::SHARDING_KEY, system.message_group()),
+        (key::LITE_TOPIC, system.lite_topic()),
+        (key::TRACE_CONTEXT, system.trace_context()),
+        (key::BORN_HOST, &system.born_host),
+    ];
+    let numbers = [
+        (key::BORN_TIMESTAMP, Some(born.0)),
+        (key::RECONSUME_TIME, Some(system.delivery_attempt().into())),
+        (key::TIMER_DELIVER_MS, system.delivery_timestamp.map(|time| time.millis().0)),
+        (key::CHECK_IMMUNITY_TIME_IN_SECONDS, recovery.map(|time| time.seconds)),
+        (key::PRIORITY, system.priority.map(i64::from)),
+    ];
+    let mut stored = String::with_capacity(256);
+    for (name, text) in texts.into_iter().filter(|(_, text)| !text.is_empty()) {
+        properties::append(&mut stored, name, text);
+    }
+    for (name, number) in numbers.into_iter().filter_map(|(name, number)| Some((name, number?))) {
+        properties::append(&mut stored, name, itoa::Buffer::new().format(number));
+    }
+    let own = stored.len();
+    for (name, value) in &message.user_properties {
+        // Not all of the above are reserved.
+        if properties::get(&stored[..own], name).is_none() {
+            properties::append(&mut stored, name, value);
+        }
+    }
+    stored
+}

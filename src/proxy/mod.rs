@@ -1,0 +1,161 @@
+//! The Proxy: RocketMQ 5's gRPC clients on one side, remoting to the brokers of a whole cluster on the other.
+//!
+//! ```text
+//! socket -> grpc (HTTP/2, a task for each call, budgets) -> service (what each call means) -> brokers --> any master,
+//!                                                             |    |                                      in this process
+//!                      routes, catalogue (cached answers) <---'    '--> session (a link for each client) -> without a socket
+//! ```
+//!
+//! Invariants:
+//! - A restart loses nothing that a client needs. Settings come from the group, and receipts and transaction ids carry all that it takes to
+//!   end them, so any Proxy serves any call.
+//! - Sends, long polls and everything else reach a broker over different connections: an ack waits behind neither.
+//! - A message that was popped and cannot be handed to its consumer is given back.
+//!
+//! Must not know: whether a broker is in this process, or what is inside of one.
+
+pub mod api;
+mod brokers;
+mod budget;
+mod cache;
+mod catalogue;
+mod error;
+pub mod grpc;
+mod message;
+mod metrics;
+mod receipts;
+mod routes;
+mod service;
+mod session;
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::Semaphore;
+
+use crate::cluster::registration::Registrar;
+use crate::config;
+use crate::dispatch::{self, Dispatch};
+use crate::env::{Env, TaskKind, Tasks};
+use crate::protocol::ids::Millis;
+use crate::remoting::{BACKLOG, Client, Transport, bind};
+
+pub use error::Error;
+pub use metrics::Figures;
+pub use receipts::{Receipt, TransactionId};
+
+/// How long a Proxy that stops waits for the calls that it has.
+const STOP_PATIENCE: Duration = Duration::from_secs(3);
+
+/// A running Proxy.
+pub struct Proxy {
+    shared: Arc<Shared>,
+    /// Connections to brokers, which outlast those of clients.
+    outgoing: Tasks,
+}
+
+/// What all calls use.
+struct Shared {
+    options: config::Proxy,
+    owner: Arc<str>,
+    env: Env,
+    transport: Arc<Transport>,
+    grpc_address: SocketAddr,
+    routes: Arc<routes::Routes>,
+    brokers: brokers::Brokers,
+    catalogue: catalogue::Catalogue,
+    sessions: session::Sessions,
+    long_polls: Semaphore,
+    request_bytes: Arc<budget::Budget>,
+    response_bytes: Arc<budget::Budget>,
+    metrics: metrics::Metrics,
+}
+
+impl Proxy {
+    /// Opens the ports and serves; no NameServer and no broker has to be there yet.
+    ///
+    /// # Errors
+    /// When a port is taken.
+    pub fn start(
+        options: &config::Proxy,
+        registrar: &Registrar,
+        env: &Env,
+        dispatch: &Dispatch,
+    ) -> Result<Proxy, Error> {
+        let owner: Arc<str> = "proxy".into();
+        let address = SocketAddr::new(options.bind, options.grpc_port);
+        let port = bind(address, BACKLOG).map_err(|source| dispatch::Error::Bind {
+            owner: Arc::clone(&owner),
+            address,
+            source,
+        })?;
+        let outgoing = env.tasks.child();
+        let client = || Client::new(&owner, dispatch.transport(), Arc::clone(&env.clock), &outgoing, None);
+        let routes = Arc::new(routes::Routes::new(&options.namesrv_addrs, registrar, &client(), &env.clock));
+        let shared = Arc::new(Shared {
+            options: options.clone(),
+            env: Env { tasks: env.tasks.child(), ..env.clone() },
+            transport: Arc::clone(dispatch.transport()),
+            grpc_address: port.local_addr(),
+            brokers: brokers::Brokers::new(&client, &routes, &env.clock),
+            routes,
+            catalogue: catalogue::Catalogue::default(),
+            sessions: session::Sessions::new(options.sessions_max),
+            long_polls: Semaphore::new(options.long_polls),
+            request_bytes: budget::Budget::new("limits.request_bytes", options.request_bytes),
+            response_bytes: budget::Budget::new("limits.response_bytes", options.response_bytes),
+            metrics: metrics::Metrics::default(),
+            owner,
+        });
+        shared.spawn(TaskKind::Listener, grpc::accept(Arc::clone(&shared), port.into_socket()));
+        shared.spawn(TaskKind::Proxy, session::look_after(Arc::clone(&shared)));
+        Ok(Proxy { shared, outgoing })
+    }
+
+    /// Where gRPC is served.
+    #[must_use]
+    pub fn grpc_address(&self) -> SocketAddr {
+        self.shared.grpc_address
+    }
+
+    /// Its part of `/metrics`.
+    #[must_use]
+    pub fn figures(&self) -> Figures {
+        Figures(Arc::clone(&self.shared))
+    }
+
+    /// Takes no more calls, ends long polls and streams, and answers the rest. Consumers keep the messages that they have.
+    pub async fn stop(self) {
+        let serving = &self.shared.env.tasks;
+        serving.cancel();
+        if tokio::time::timeout(STOP_PATIENCE, serving.ended()).await.is_err() {
+            tracing::warn!("the Proxy stops with calls that no broker has answered");
+        }
+        self.outgoing.cancel();
+    }
+}
+
+impl Shared {
+    fn spawn(&self, kind: TaskKind, task: impl Future<Output = ()> + Send + 'static) {
+        drop(self.env.tasks.spawn(kind, &self.owner, task));
+    }
+
+    fn steady(&self) -> Duration {
+        self.env.clock.monotonic()
+    }
+
+    fn wall(&self) -> Millis {
+        Millis(self.env.clock.now_millis())
+    }
+}
+
+/// A panic ends one call; the tables stay usable for the others.
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// As brokers count time.
+fn millis(time: Duration) -> i64 {
+    i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
+}

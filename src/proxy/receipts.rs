@@ -1,0 +1,190 @@
+//! What clients keep in the Proxy's place, receipts and transaction ids, and what is done with a receipt.
+
+use std::fmt;
+
+use super::api::Code;
+use super::brokers::command;
+use super::error::require;
+use super::{Error, Shared};
+use crate::protocol::codes::{request, response};
+use crate::protocol::command::Command;
+use crate::protocol::headers::pop::{AckRequest, ChangeInvisibleRequest, ChangeInvisibleResponse};
+use crate::protocol::headers::send::SendBackRequest;
+use crate::protocol::ids::{Millis, PhysicalOffset, QueueOffset};
+use crate::protocol::pop::Handle;
+
+/// The tenth field of a receipt whose time a Proxy extends.
+const RENEWED: &str = "r";
+
+/// The receipt handle of gRPC: the broker's handle and the record's place in the log, as Java's Proxy writes them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Receipt<'a> {
+    pub(super) handle: Handle<'a>,
+    pub(super) place: PhysicalOffset,
+    /// The time in the handle says nothing: only the broker knows whether the message is still hidden.
+    pub(super) is_renewed: bool,
+}
+
+impl<'a> Receipt<'a> {
+    /// Reads what a client has sent back.
+    ///
+    /// # Errors
+    /// When it is no receipt.
+    pub fn parse(text: &'a str) -> Result<Receipt<'a>, Error> {
+        let handle = Handle::parse(text).map_err(|error| Error::refused(Code::InvalidReceiptHandle, error))?;
+        let mut fields = text.split(' ');
+        require!(fields.nth(7).is_some(), InvalidReceiptHandle, "the receipt {text:?} has no offset");
+        let place = PhysicalOffset(fields.next().and_then(|place| place.parse().ok()).unwrap_or(-1));
+        Ok(Receipt { handle, place, is_renewed: fields.next() == Some(RENEWED) })
+    }
+
+    pub(super) fn check_time(&self, now: Millis) -> Result<(), Error> {
+        let late = now.since(self.handle.visible_at());
+        require!(
+            self.is_renewed || late < 0,
+            InvalidReceiptHandle,
+            "the receipt expired {late} ms ago, the message is delivered again"
+        );
+        Ok(())
+    }
+}
+
+impl fmt::Display for Receipt<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.handle, self.place)?;
+        if self.is_renewed { write!(f, " {RENEWED}") } else { Ok(()) }
+    }
+}
+
+/// The transaction id of gRPC: where the half message is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TransactionId<'a> {
+    pub(super) broker: &'a str,
+    pub(super) offset: QueueOffset,
+    pub(super) place: PhysicalOffset,
+}
+
+impl<'a> TransactionId<'a> {
+    /// Reads what a client has sent back.
+    ///
+    /// # Errors
+    /// When it is no id that a Proxy of ours has made.
+    pub fn parse(text: &'a str) -> Result<TransactionId<'a>, Error> {
+        let mut fields = text.rsplitn(3, ':');
+        let mut read = || {
+            let place = PhysicalOffset(fields.next()?.parse().ok()?);
+            let offset = QueueOffset(fields.next()?.parse().ok()?);
+            Some(TransactionId { broker: fields.next()?, offset, place })
+        };
+        read().ok_or_else(|| {
+            Error::Refused(
+                Code::InvalidTransactionId,
+                format!("{text:?} is not the transaction id of a send or a check"),
+            )
+        })
+    }
+}
+
+impl fmt::Display for TransactionId<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}:{}", self.broker, self.offset, self.place)
+    }
+}
+
+/// A message that is hidden from the rest of its group.
+#[derive(Clone, Copy)]
+pub(super) struct Delivery<'a> {
+    pub(super) group: &'a str,
+    pub(super) topic: &'a str,
+    pub(super) lite_topic: Option<&'a str>,
+    pub(super) receipt: Receipt<'a>,
+}
+
+/// A change of the time for which it is.
+#[derive(Clone, Copy)]
+pub(super) struct Change {
+    pub(super) millis: i64,
+    /// The delivery does not count as an attempt.
+    pub(super) suspend: bool,
+    /// The Proxy's own, which must not undo what a consumer has done through another Proxy since.
+    pub(super) is_own: bool,
+}
+
+impl Change {
+    /// Of a message that no consumer has tried.
+    pub(super) const GIVE_BACK: Change = Change { millis: 0, suspend: true, is_own: true };
+}
+
+impl<'a> Delivery<'a> {
+    pub(super) async fn acknowledge(&self, shared: &Shared) -> Result<(), Error> {
+        let handle = &self.receipt.handle;
+        let header = AckRequest {
+            consumer_group: self.group,
+            topic: &handle.source.topic(self.topic, self.group),
+            queue_id: handle.queue,
+            extra_info: &handle.to_string(),
+            offset: handle.offset,
+            lite_topic: self.lite_topic,
+        };
+        self.ask(shared, command(request::ACK_MESSAGE, |ext| header.encode(ext))).await.map(drop)
+    }
+
+    /// Returns the receipt that counts from now on.
+    pub(super) async fn change(&self, shared: &Shared, change: Change) -> Result<Receipt<'a>, Error> {
+        let handle = &self.receipt.handle;
+        let header = ChangeInvisibleRequest {
+            consumer_group: self.group,
+            topic: &handle.source.topic(self.topic, self.group),
+            queue_id: handle.queue,
+            extra_info: &handle.to_string(),
+            offset: handle.offset,
+            invisible_time: change.millis,
+            lite_topic: self.lite_topic,
+            suspend: change.suspend,
+            ..Default::default()
+        };
+        let mut question = command(request::CHANGE_MESSAGE_INVISIBLETIME, |ext| header.encode(ext));
+        question.ext.set("exactHandle", change.is_own);
+        let changed =
+            ChangeInvisibleResponse::decode(&self.ask(shared, question).await?.ext).map_err(Error::unreadable)?;
+        Ok(Receipt { handle: handle.changed(&changed), is_renewed: false, ..self.receipt })
+    }
+
+    /// Copies the message to the group's dead letters, and only then acknowledges it.
+    pub(super) async fn dead_letter(&self, shared: &Shared, message_id: &str) -> Result<(), Error> {
+        require!(
+            self.receipt.place.0 >= 0,
+            InvalidReceiptHandle,
+            "the receipt does not say where the message is stored"
+        );
+        let topic = self.receipt.handle.source.topic(self.topic, self.group);
+        let header = SendBackRequest {
+            offset: self.receipt.place,
+            group: self.group,
+            delay_level: -1,
+            origin_msg_id: Some(message_id),
+            origin_topic: Some(&topic),
+            unit_mode: false,
+            max_reconsume_times: Some(0),
+        };
+        self.ask(shared, command(request::CONSUMER_SEND_MSG_BACK, |ext| header.encode(ext))).await?;
+        match self.acknowledge(shared).await {
+            // A client repeats this call after any error, and would make another dead letter each time.
+            Err(Error::Refused(Code::InvalidReceiptHandle, _)) => Ok(()),
+            outcome => outcome,
+        }
+    }
+
+    /// Clients repeat a failed ack for ever unless the receipt is called invalid, so that is said when no repetition can help.
+    async fn ask(&self, shared: &Shared, question: Command) -> Result<Command, Error> {
+        use response::{MESSAGE_ILLEGAL, NO_MESSAGE, TOPIC_NOT_EXIST};
+        let answer =
+            async { shared.brokers.ask(&shared.routes.master(self.receipt.handle.broker_name).await?, question).await };
+        answer.await.map_err(|error| match error {
+            Error::NoMaster(_) | Error::Broker { code: NO_MESSAGE | MESSAGE_ILLEGAL | TOPIC_NOT_EXIST, .. } => {
+                Error::refused(Code::InvalidReceiptHandle, error)
+            }
+            other => other,
+        })
+    }
+}

@@ -1,0 +1,221 @@
+//! Which brokers have a topic, as the NameServers say, and which queue a message goes to.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+use super::Error;
+use super::brokers::{ANSWER_PATIENCE, body_of, command};
+use super::cache::Cache;
+use crate::cluster::registration::Registrar;
+use crate::env::Clock;
+use crate::protocol::body::route::{BrokerData, ClusterInfo, TopicRouteData};
+use crate::protocol::codes::{request, response};
+use crate::protocol::command::Command;
+use crate::protocol::headers::namesrv::RouteRequest;
+use crate::protocol::ids::{BrokerId, QueueId};
+use crate::protocol::java_hash::string_hash;
+use crate::protocol::sys_flag::perm;
+use crate::remoting::Client;
+
+/// How long an answer is used.
+pub(super) const AGE: Duration = Duration::from_secs(5);
+
+/// The same for a while after a broker has failed, when another one may be taking its place.
+const AGE_IN_DOUBT: Duration = Duration::from_millis(200);
+
+/// The NameServers and what they have said.
+pub(super) struct Routes {
+    /// The Proxy's own NameServers; without any, those at which the container registers.
+    named: Vec<String>,
+    registrar: Registrar,
+    /// The one that is asked first.
+    preferred: AtomicUsize,
+    client: Client,
+    clock: Arc<dyn Clock>,
+    topics: Cache<Arc<Route>>,
+    cluster: Cache<Arc<ClusterInfo>>,
+    /// A second of the steady clock.
+    doubt_until: AtomicU64,
+}
+
+/// Where a topic is.
+pub(super) struct Route {
+    pub(super) data: TopicRouteData,
+    /// The brokers that have a master, by name.
+    pub(super) shares: Vec<Share>,
+    turn: AtomicUsize,
+}
+
+/// The broker that serves a name.
+#[derive(Clone, Debug)]
+pub(super) struct Master {
+    pub(super) name: Arc<str>,
+    pub(super) address: Arc<str>,
+}
+
+/// One broker's queues of a topic; none of a kind that its permission forbids.
+pub(super) struct Share {
+    pub(super) master: Master,
+    pub(super) readable: u16,
+    pub(super) writable: u16,
+}
+
+impl Routes {
+    pub(super) fn new(named: &[String], registrar: &Registrar, client: &Client, clock: &Arc<dyn Clock>) -> Routes {
+        Routes {
+            named: named.to_vec(),
+            registrar: registrar.clone(),
+            preferred: AtomicUsize::new(0),
+            client: client.clone(),
+            clock: Arc::clone(clock),
+            topics: Cache::default(),
+            cluster: Cache::default(),
+            doubt_until: AtomicU64::new(0),
+        }
+    }
+
+    /// The route of a topic, at most a few seconds old while a NameServer answers.
+    pub(super) async fn topic(&self, topic: &str) -> Result<Arc<Route>, Error> {
+        self.topic_within(topic, self.age()).await
+    }
+
+    /// The same, younger than `age`.
+    pub(super) async fn topic_within(&self, topic: &str, age: Duration) -> Result<Arc<Route>, Error> {
+        self.topics.get(topic, self.clock.monotonic(), age, || Box::pin(self.load(topic))).await
+    }
+
+    /// All masters, those of the cluster `first` before the others.
+    pub(super) async fn masters(&self, first: &str) -> Result<Vec<Master>, Error> {
+        let cluster = self.cluster(Duration::ZERO).await?;
+        let (own, others): (Vec<_>, Vec<_>) =
+            cluster.broker_addr_table.values().partition(|broker| broker.cluster == first);
+        Ok(own.into_iter().chain(others).filter_map(Master::of).collect())
+    }
+
+    /// The master of a broker name.
+    pub(super) async fn master(&self, name: &str) -> Result<Master, Error> {
+        for age in [self.age(), Duration::ZERO] {
+            if let Some(master) = self.cluster(age).await?.broker_addr_table.get(name).and_then(Master::of) {
+                return Ok(master);
+            }
+        }
+        Err(Error::NoMaster(name.to_owned()))
+    }
+
+    /// A broker has failed: routes are asked for more often for a while.
+    pub(super) fn expire(&self) {
+        self.doubt_until.store((self.clock.monotonic() + AGE).as_secs(), Relaxed);
+    }
+
+    /// The answer of the first NameServer that gives one.
+    pub(super) async fn ask(&self, command: Command) -> Result<Command, Error> {
+        let servers = match self.named.is_empty() {
+            true => self.registrar.status().into_iter().map(|server| server.address).collect(),
+            false => self.named.clone(),
+        };
+        let mut failure = "none is named".to_owned();
+        let first = self.preferred.load(Relaxed);
+        for (index, server) in servers.iter().enumerate().cycle().skip(first).take(servers.len()) {
+            // Before the call, which its caller may give up.
+            self.preferred.store(index + 1, Relaxed);
+            match self.client.call(server, command.clone(), ANSWER_PATIENCE).await {
+                Ok(answer) => {
+                    self.preferred.store(index, Relaxed);
+                    return Ok(answer);
+                }
+                Err(error) => failure = error.to_string(),
+            }
+        }
+        Err(Error::Unreachable(format!("no NameServer answers: {failure}")))
+    }
+
+    fn age(&self) -> Duration {
+        if self.clock.monotonic().as_secs() < self.doubt_until.load(Relaxed) { AGE_IN_DOUBT } else { AGE }
+    }
+
+    async fn cluster(&self, age: Duration) -> Result<Arc<ClusterInfo>, Error> {
+        let load =
+            || async { body_of(self.ask(command(request::GET_BROKER_CLUSTER_INFO, |_| ())).await?).map(Arc::new) };
+        self.cluster.get("the cluster", self.clock.monotonic(), age, || Box::pin(load())).await
+    }
+
+    async fn load(&self, topic: &str) -> Result<Arc<Route>, Error> {
+        let header = RouteRequest { topic, accept_standard_json_only: None };
+        let answer = self.ask(command(request::GET_ROUTEINFO_BY_TOPIC, |ext| header.encode(ext))).await?;
+        if answer.code == response::TOPIC_NOT_EXIST {
+            return Err(Error::NoRoute(topic.to_owned()));
+        }
+        // Turns begin anywhere, or a topic with few messages would have them all in its first queue.
+        Ok(Arc::new(Route::new(body_of(answer)?, self.clock.monotonic().subsec_micros() as usize)))
+    }
+}
+
+impl Master {
+    fn of(broker: &BrokerData) -> Option<Master> {
+        let address = broker.broker_addrs.get(&BrokerId::MASTER.0)?;
+        Some(Master { name: broker.broker_name.as_str().into(), address: address.as_str().into() })
+    }
+}
+
+impl Route {
+    fn new(data: TopicRouteData, turn: usize) -> Route {
+        let count = |allowed, queues: i32| if allowed { u16::try_from(queues.max(0)).unwrap_or(u16::MAX) } else { 0 };
+        let shares = data.queue_datas.iter().filter_map(|queues| {
+            Some(Share {
+                master: Master::of(data.broker_datas.iter().find(|broker| broker.broker_name == queues.broker_name)?)?,
+                readable: count(perm::is_readable(queues.perm), queues.read_queue_nums),
+                writable: count(perm::is_writable(queues.perm), queues.write_queue_nums),
+            })
+        });
+        let mut shares: Vec<Share> = shares.collect();
+        shares.sort_unstable_by(|one, other| one.master.name.cmp(&other.master.name));
+        Route { data, shares, turn: AtomicUsize::new(turn) }
+    }
+
+    pub(super) fn masters(&self) -> Vec<Master> {
+        self.shares.iter().map(|share| share.master.clone()).collect()
+    }
+
+    pub(super) fn readable(&self) -> impl Iterator<Item = &Share> {
+        self.shares.iter().filter(|share| share.readable > 0)
+    }
+
+    /// The broker of that name if it can be read, else the next one that can.
+    pub(super) fn to_read(&self, name: &str) -> Option<&Master> {
+        let next = || self.readable().nth(self.turn.fetch_add(1, Relaxed).checked_rem(self.readable().count())?);
+        self.readable().find(|share| &*share.master.name == name).or_else(next).map(|share| &share.master)
+    }
+
+    /// The queue of a message group: the one that Java's Proxy takes, so that both can serve one topic.
+    pub(super) fn queue_of(&self, key: &str) -> Option<(&Master, QueueId)> {
+        self.queue(&|_| true, &|queues| consistent_hash(string_hash(key).into(), queues))
+    }
+
+    /// The next queue in turn, of a broker that is well if there is one.
+    pub(super) fn next_queue(&self, is_well: &dyn Fn(&Master) -> bool) -> Option<(&Master, QueueId)> {
+        let turn = self.turn.fetch_add(1, Relaxed);
+        let pick = |queues| turn % queues;
+        self.queue(is_well, &pick).or_else(|| self.queue(&|_| true, &pick))
+    }
+
+    fn queue(&self, counts: &dyn Fn(&Master) -> bool, pick: &dyn Fn(usize) -> usize) -> Option<(&Master, QueueId)> {
+        let shares = self.shares.iter().filter(|share| counts(&share.master));
+        let total: usize = shares.clone().map(|share| usize::from(share.writable)).sum();
+        let mut queues = shares.flat_map(|share| (0..share.writable).map(|id| (&share.master, QueueId(id.into()))));
+        queues.nth((total > 0).then(|| pick(total))?)
+    }
+}
+
+/// Lamping and Veach's jump hash, in the arithmetic of Guava's `Hashing.consistentHash`.
+fn consistent_hash(key: i64, buckets: usize) -> usize {
+    let (mut state, mut bucket) = (key.cast_unsigned(), 0);
+    loop {
+        state = state.wrapping_mul(2_862_933_555_777_941_757).wrapping_add(1);
+        let chance = f64::from(((state >> 33) as i32).wrapping_add(1)) / f64::from(1_u32 << 31);
+        match usize::try_from(((bucket + 1) as f64 / chance) as i32) {
+            Ok(next) if next < buckets => bucket = next,
+            _ => return bucket,
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! Clients that come, stay and go: Telemetry, Heartbeat, NotifyClientTermination.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{group_of, lite, settings};
+use crate::env::mailbox;
+use crate::proxy::Error;
+use crate::proxy::api::{self, ClientType, Code, TelemetryCommand, telemetry_command::Command};
+use crate::proxy::grpc::{Call, Caller, Failure, Responses};
+use crate::proxy::receipts::Change;
+use crate::proxy::session::{self, Outlet, Session};
+
+/// Commands that wait for one client.
+const WAITING_MAX: usize = 4_096;
+
+/// How long the stream of a session that has ended stays open. A client that says goodbye closes it itself, and opens another if we are faster.
+const GOODBYE_PATIENCE: Duration = Duration::from_secs(5);
+
+pub(in crate::proxy) async fn telemetry(call: &mut Call) -> Result<Code, Failure> {
+    let session = call.caller.session()?;
+    let presence = session.open_stream();
+    let outcome = converse(call, &session).await;
+    // Not when the Proxy stops: then the client goes on through another.
+    if matches!(outcome, Err(Failure::Cancelled)) && !session.is_listening() && !session.has_ended() {
+        Box::pin(lite::unsubscribe(&call.caller, &session)).await;
+    }
+    presence.break_off();
+    outcome
+}
+
+async fn converse(Call { caller, requests, responses }: &mut Call, session: &Arc<Session>) -> Result<Code, Failure> {
+    let (frames, mut waiting) = mailbox::bounded(WAITING_MAX);
+    session.listen(Outlet { frames, account: Arc::clone(&caller.peer.responses) });
+    responses.open()?;
+    loop {
+        let told = async {
+            let told = waiting.recv().await;
+            if told.is_none() {
+                tokio::time::sleep(GOODBYE_PATIENCE).await;
+            }
+            told.ok_or_else(|| Failure::Unavailable("the session has ended".to_owned()))
+        };
+        tokio::select! {
+            said = requests.next() => match said? {
+                Some(said) => Box::pin(hear(caller, session, said, responses)).await?,
+                None => return Ok(Code::Ok),
+            },
+            told = told => responses.write(told?).await?,
+            () = caller.shared().env.tasks.cancelled() => return Err(Failure::stopping()),
+        }
+    }
+}
+
+async fn hear(
+    caller: &Caller,
+    session: &Arc<Session>,
+    mut said: Box<TelemetryCommand>,
+    responses: &mut Responses,
+) -> Result<(), Failure> {
+    let shared = caller.shared();
+    let Some(Command::Settings(settings)) = &mut said.command else {
+        session.answered(&said);
+        return Ok(());
+    };
+    session.declare(settings::complete(shared, settings).await?);
+    session.announce(shared, shared.steady());
+    said.status = Some(Code::Ok.into());
+    responses.send(&*said).await
+}
+
+/// Succeeds whether or not the client has sent its settings to this Proxy.
+pub(in crate::proxy) async fn heartbeat(
+    caller: &Caller,
+    request: &api::HeartbeatRequest,
+) -> Result<api::HeartbeatResponse, Error> {
+    let is_listening = caller.session()?.is_listening();
+    match request.client_type() {
+        ClientType::Unspecified if !is_listening => {
+            return Err(Error::refused(Code::UnrecognizedClientType, "the client has no type that is known here"));
+        }
+        ClientType::Unspecified | ClientType::Producer => {}
+        _ => _ = group_of(&request.group)?,
+    }
+    Ok(api::HeartbeatResponse::default())
+}
+
+pub(in crate::proxy) async fn terminate(
+    caller: &Caller,
+    _: &api::NotifyClientTerminationRequest,
+) -> Result<api::NotifyClientTerminationResponse, Error> {
+    if let Some(session) = caller.shared().sessions.find(caller.id()?) {
+        lite::unsubscribe(caller, &session).await;
+        session::end(caller.shared(), &session, Change::GIVE_BACK);
+    }
+    Ok(api::NotifyClientTerminationResponse::default())
+}

@@ -1,0 +1,48 @@
+//! A consumer's filter as brokers take it. Pure.
+
+use crate::protocol::body::heartbeat::SubscriptionData;
+use crate::protocol::ids::Millis;
+use crate::protocol::java_hash::string_hash;
+use crate::protocol::properties::key;
+use crate::protocol::record::RecordView;
+use crate::protocol::{filter, sql92};
+use crate::proxy::Error;
+use crate::proxy::api::{Code, FilterExpression, FilterType};
+use crate::proxy::error::require;
+
+pub(super) fn subscription(
+    topic: &str,
+    filter: Option<&FilterExpression>,
+    now: Millis,
+) -> Result<SubscriptionData, Error> {
+    let (kind, text) = filter.map_or((FilterType::Tag, ""), |filter| (filter.r#type(), &filter.expression));
+    require!(
+        text.len() <= sql92::LENGTH_MAX,
+        IllegalFilterExpression,
+        "a filter has at most {} bytes",
+        sql92::LENGTH_MAX
+    );
+    let mut wanted = SubscriptionData {
+        topic: topic.to_owned(),
+        sub_string: text.to_owned(),
+        sub_version: now.0,
+        ..SubscriptionData::default()
+    };
+    if kind == FilterType::Sql {
+        sql92::Filter::parse(text).map_err(|error| Error::refused(Code::IllegalFilterExpression, error))?;
+        wanted.expression_type = "SQL92".to_owned();
+    } else if filter::tag_codes(text).map_err(|error| Error::refused(Code::IllegalFilterExpression, error))?.is_none() {
+        wanted.sub_string = "*".to_owned();
+    } else {
+        for tag in text.split("||").map(str::trim).filter(|tag| !tag.is_empty()) {
+            wanted.code_set.insert(string_hash(tag));
+            wanted.tags_set.insert(tag.to_owned());
+        }
+    }
+    Ok(wanted)
+}
+
+/// Brokers compare only the hashes of tags.
+pub(super) fn has_wanted_tag(wanted: &SubscriptionData, record: &RecordView<'_>) -> bool {
+    wanted.tags_set.is_empty() || record.property(key::TAGS).is_some_and(|tag| wanted.tags_set.contains(tag))
+}

@@ -1,0 +1,305 @@
+//! ReceiveMessage: one pop at one broker. The responses are a status, the messages, and the time.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::SemaphorePermit;
+
+use super::{filter, group_of, invisible_millis, lite, no_queue, popped, topic_of};
+use crate::config::Proxy as Options;
+use crate::protocol::body::heartbeat::SubscriptionData;
+use crate::protocol::codes::{request, response};
+use crate::protocol::command::Command;
+use crate::protocol::headers::lite::PopLiteRequest;
+use crate::protocol::headers::pop::{PopRequest, init_mode};
+use crate::protocol::ids::QueueId;
+use crate::protocol::pop::BATCH_MAX;
+use crate::protocol::properties::key;
+use crate::protocol::record::RecordView;
+use crate::proxy::api::receive_message_response::Content;
+use crate::proxy::api::{self, Code, ReceiveMessageRequest, ReceiveMessageResponse, Resource};
+use crate::proxy::brokers::command;
+use crate::proxy::catalogue::{self, Group};
+use crate::proxy::error::require;
+use crate::proxy::grpc::{Call, Caller, Failure, Responses, frames};
+use crate::proxy::receipts::{Change, Delivery, Receipt};
+use crate::proxy::routes::{AGE, Master};
+use crate::proxy::session::Session;
+use crate::proxy::{Error, Shared, message, millis};
+
+/// A poll ends so long before its client gives up.
+const DEADLINE_MARGIN: Duration = Duration::from_millis(500);
+
+/// How long after the end of a poll its answer is waited for. Generous, as messages in an answer that nobody reads stay hidden.
+const POP_PATIENCE: Duration = Duration::from_secs(15);
+
+/// How long the link of a client that has left stays open for an answer that is on its way.
+const LINGER: Duration = Duration::from_millis(200);
+
+/// Nothing is popped for a connection with so many bytes that it has not read.
+const UNREAD_MAX: usize = 16 << 20;
+
+/// Nor for a push consumer that holds so many messages; clients stop at 1,024 by default.
+const LEASES_MAX: usize = 65_536;
+
+/// A request that has passed its checks.
+struct Poll<'a> {
+    caller: &'a Caller,
+    request: &'a ReceiveMessageRequest,
+    session: Arc<Session>,
+    topic: Resource,
+    wanted: SubscriptionData,
+    group: Arc<Group>,
+    master: Master,
+    wait: Duration,
+    invisible_time: i64,
+    _places: [SemaphorePermit<'a>; 2],
+}
+
+type Taken<'a> = (RecordView<'a>, Delivery<'a>);
+
+pub(in crate::proxy) async fn receive(Call { caller, requests, responses }: &mut Call) -> Result<Code, Failure> {
+    let (request, shared) = (requests.one().await?, caller.shared());
+    // What comes before and after the wait is boxed, so that a poll that waits is small.
+    let poll = match Box::pin(Poll::check(caller, &request)).await {
+        Ok(poll) => poll,
+        Err(error) => return refuse(shared, responses, error).await,
+    };
+    let presence = poll.session.open_stream();
+    let mut pop = pin!(poll.pop());
+    let outcome = tokio::select! {
+        biased;
+        answer = &mut pop => return match answer {
+            Ok(answer) => Box::pin(poll.deliver(&answer, responses)).await,
+            Err(error) => refuse(shared, responses, error).await,
+        },
+        () = responses.cancelled() => Err(Failure::Cancelled),
+        () = shared.env.tasks.cancelled() => refuse(shared, responses, nothing()).await,
+    };
+    // The broker still has the poll, and may hide messages for it.
+    responses.end(outcome.as_ref().err());
+    let early = tokio::time::timeout(LINGER, &mut pop).await;
+    presence.break_off();
+    let answer = match early {
+        Ok(answer) => answer,
+        Err(_) => pop.await,
+    };
+    if let Ok(answer) = answer {
+        let body = answer.body.to_bytes();
+        Box::pin(poll.give_back(&poll.taken(&answer, &body)?)).await;
+    }
+    outcome
+}
+
+impl<'a> Poll<'a> {
+    async fn check(caller: &'a Caller, request: &'a ReceiveMessageRequest) -> Result<Poll<'a>, Error> {
+        let (shared, session) = (caller.shared(), caller.session()?);
+        let queue = request.message_queue.as_ref();
+        let resource = queue.and_then(|queue| queue.topic.clone());
+        let (topic, group_name) = (topic_of(&resource)?, group_of(&request.group)?);
+        let wanted = filter::subscription(topic, request.filter_expression.as_ref(), shared.wall())?;
+        let asked = || invisible_millis(shared, request.invisible_duration, shared.options.invisible_min);
+        let asked = (!request.auto_renew).then(asked).transpose()?;
+        require!(request.batch_size > 0, BadRequest, "the batch size is {}", request.batch_size);
+        let places = [
+            caller
+                .peer
+                .long_polls
+                .try_acquire()
+                .map_err(|_| Error::Busy("half of grpcMaxConcurrentCallsPerConnection"))?,
+            shared.long_polls.try_acquire().map_err(|_| Error::Busy("limits.long_polls"))?,
+        ];
+        let route = shared.routes.topic(topic).await?;
+        let broker = queue.and_then(|queue| queue.broker.as_ref()).map_or("", |broker| &broker.name);
+        let master = route.to_read(broker).cloned().ok_or_else(|| no_queue(shared, topic, "readable"))?;
+        let group = catalogue::group(shared, group_name, Some(&route), AGE).await?;
+        let (is_lite, held) = (group.lite_parent().is_some(), session.leased());
+        if is_lite {
+            lite::check_parent(&group, topic)?;
+            require!(
+                held <= shared.options.lite_unacknowledged,
+                Forbidden,
+                "the client holds {held} messages, more than maxLiteRenewNumPerChannel"
+            );
+        }
+        require!(held < LEASES_MAX, TooManyRequests, "the client holds {held} messages that it has not acknowledged");
+        require!(
+            caller.peer.responses.held() < UNREAD_MAX,
+            TooManyRequests,
+            "the client has not read the messages that it got"
+        );
+        session.observe(Some(group_name), is_lite, &wanted);
+        let wait = wait(&shared.options, request.long_polling_timeout, caller.time_left())?;
+        let invisible_time = asked.unwrap_or(i64::from(group.0.consume_timeout_minute.max(1)) * 60_000);
+        let topic = resource.unwrap_or_default();
+        Ok(Poll { caller, request, session, topic, wanted, group, master, wait, invisible_time, _places: places })
+    }
+
+    async fn pop(&self) -> Result<Command, Error> {
+        let answer =
+            self.session.call(self.caller.shared(), &self.master, self.question()?, self.wait + POP_PATIENCE).await;
+        answer.map_err(|error| match error {
+            Error::Broker { code: response::PULL_NOT_FOUND | response::POLLING_TIMEOUT, .. } => nothing(),
+            _ if self.session.has_ended() => nothing(),
+            other => other,
+        })
+    }
+
+    /// What our brokers take in the place of a push consumer's invisible time. Java's do not know the field, and the time in the
+    /// answer shows which it was, so the two always differ.
+    fn lease_time(&self) -> Option<i64> {
+        let time = millis(self.caller.shared().options.lease_time);
+        self.request.auto_renew.then_some(time + i64::from(time == self.invisible_time))
+    }
+
+    fn question(&self) -> Result<Command, Error> {
+        let pop = PopRequest {
+            consumer_group: &self.group.0.group_name,
+            topic: &self.topic.name,
+            queue_id: QueueId(-1),
+            max_msg_nums: self.request.batch_size.min(BATCH_MAX as i32),
+            invisible_time: self.invisible_time,
+            poll_time: millis(self.wait),
+            born_time: self.caller.shared().wall().0,
+            init_mode: init_mode::MAX,
+            exp_type: Some(&self.wanted.expression_type),
+            exp: Some(&self.wanted.sub_string),
+            order: self.group.0.consume_message_orderly,
+            attempt_id: self.request.attempt_id.as_deref().filter(|id| !id.is_empty()),
+            ..Default::default()
+        };
+        let mut question = if self.group.lite_parent().is_some() {
+            let PopRequest { consumer_group, topic, invisible_time, poll_time, born_time, attempt_id, .. } = pop;
+            let (client_id, max_msg_num) = (self.caller.id()?, pop.max_msg_nums);
+            let lite = PopLiteRequest {
+                client_id,
+                consumer_group,
+                topic,
+                max_msg_num,
+                invisible_time,
+                poll_time,
+                born_time,
+                attempt_id,
+            };
+            command(request::POP_LITE_MESSAGE, |ext| lite.encode(ext))
+        } else {
+            command(request::POP_MESSAGE, |ext| pop.encode(ext))
+        };
+        question.ext.set_some("leaseTime", self.lease_time());
+        Ok(question)
+    }
+
+    fn taken<'t>(&'t self, answer: &Command, body: &'t [u8]) -> Result<Vec<Taken<'t>>, Error> {
+        let is_lite = self.group.lite_parent().is_some();
+        let read = if is_lite { popped::of_lite_topics } else { popped::of_queues };
+        let taken = read(&answer.ext, body, &self.master.name)?.into_iter().map(|(record, handle)| {
+            let is_renewed = self.lease_time() == Some(handle.invisible_time);
+            let receipt = Receipt { handle, place: record.physical_offset, is_renewed };
+            let lite_topic = if is_lite { record.property(key::LITE_TOPIC) } else { None };
+            (record, Delivery { group: &self.group.0.group_name, topic: &self.topic.name, lite_topic, receipt })
+        });
+        Ok(taken.collect())
+    }
+
+    async fn deliver(&self, answer: &Command, responses: &mut Responses) -> Result<Code, Failure> {
+        let (shared, body) = (self.caller.shared(), answer.body.to_bytes());
+        let taken = match self.taken(answer, &body) {
+            Ok(taken) => self.sift(taken).await,
+            Err(error) => return refuse(shared, responses, error).await,
+        };
+        let (count, written) = self.encode(&taken, &body);
+        let (fitting, others) = taken.split_at(count);
+        self.give_back(others).await;
+        let outcome = match written {
+            Ok(frames) => responses.write(frames).await.map(|()| Code::Ok),
+            Err(error) => refuse(shared, responses, error).await,
+        };
+        if outcome.is_err() {
+            self.give_back(fitting).await;
+        }
+        outcome
+    }
+
+    /// Deals with the messages that the consumer is not to see, and returns the others.
+    async fn sift<'t>(&self, taken: Vec<Taken<'t>>) -> Vec<Taken<'t>> {
+        let (shared, mut kept) = (self.caller.shared(), Vec::with_capacity(taken.len()));
+        for (record, delivery) in taken {
+            if !filter::has_wanted_tag(&self.wanted, &record) {
+                comes_again(delivery.acknowledge(shared).await.err());
+            } else if record.reconsume_times >= self.group.attempts() {
+                comes_again(delivery.dead_letter(shared, &message::id_of(&record)).await.err());
+            } else {
+                kept.push((record, delivery));
+            }
+        }
+        kept
+    }
+
+    /// How many of the messages the connection has room for, and all responses of the call if that is any.
+    fn encode(&self, taken: &[Taken<'_>], body: &Bytes) -> (usize, Result<Bytes, Error>) {
+        let shared = self.caller.shared();
+        let (mut out, mut charge) =
+            (Vec::with_capacity(body.len() + 256 * taken.len()), self.caller.peer.responses.charge());
+        append(Content::Status(Code::Ok.into()), &mut out);
+        let (mut count, mut why_none) = (0, nothing());
+        for (record, delivery) in taken {
+            let mut message = message::delivered(record, body, self.topic.clone());
+            let system = message.system_properties.get_or_insert_default();
+            system.receipt_handle = Some(delivery.receipt.to_string());
+            system.invisible_duration = Some(api::Duration::of_millis(delivery.receipt.handle.invisible_time));
+            if let Err(error) = charge.grow(record.bytes.len().max(message.body.len())) {
+                why_none = error;
+                break;
+            }
+            if self.request.auto_renew && !self.session.lease(delivery, shared.steady()) {
+                break;
+            }
+            append(Content::Message(message), &mut out);
+            count += 1;
+        }
+        append(Content::DeliveryTimestamp(shared.wall().into()), &mut out);
+        (count, if count > 0 { Ok(charge.attach(out)) } else { Err(why_none) })
+    }
+
+    async fn give_back(&self, taken: &[Taken<'_>]) {
+        for (_, delivery) in taken {
+            self.session.release(delivery);
+            comes_again(delivery.change(self.caller.shared(), Change::GIVE_BACK).await.err());
+        }
+    }
+}
+
+/// How long the broker is to hold the poll.
+fn wait(options: &Options, asked: Option<api::Duration>, left: Option<Duration>) -> Result<Duration, Error> {
+    let (min, max, left) = (options.poll_min, options.poll_max, left.unwrap_or(Duration::MAX));
+    require!(
+        left.saturating_add(DEADLINE_MARGIN) >= min.min(max),
+        IllegalPollingTime,
+        "the deadline is in {left:?}, grpcClientConsumerMinLongPollingTimeoutMillis is {min:?}"
+    );
+    let asked = asked.map_or(max, |asked| Duration::from_millis(asked.millis().max(0).unsigned_abs()));
+    Ok(asked.max(min).min(max).min(left.saturating_sub(DEADLINE_MARGIN)))
+}
+
+fn nothing() -> Error {
+    Error::refused(Code::MessageNotFound, "no new message")
+}
+
+fn comes_again(failure: Option<Error>) {
+    if let Some(error) = failure {
+        tracing::debug!(%error, "a message that no consumer has got stays hidden for its time");
+    }
+}
+
+fn append(content: Content, out: &mut Vec<u8>) {
+    frames::append(&ReceiveMessageResponse { content: Some(content) }, out);
+}
+
+async fn refuse(shared: &Shared, responses: &mut Responses, error: Error) -> Result<Code, Failure> {
+    let mut out = Vec::new();
+    append(Content::Status(error.status()), &mut out);
+    append(Content::DeliveryTimestamp(shared.wall().into()), &mut out);
+    responses.write(out.into()).await.map(|()| error.code())
+}

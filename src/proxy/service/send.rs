@@ -1,0 +1,160 @@
+//! What producers do: SendMessage, EndTransaction, RecallMessage.
+
+use std::time::Duration;
+
+use super::{no_queue, overall, topic_of};
+use crate::protocol::body::heartbeat::SubscriptionData;
+use crate::protocol::codes::request;
+use crate::protocol::command::{Command, Serialization};
+use crate::protocol::headers::send::{RecallRequest, RecallResponse, SendRequest, SendResponse};
+use crate::protocol::headers::transaction::EndTransaction;
+use crate::protocol::recall::RecallHandle;
+use crate::protocol::{message_id, sys_flag, topic_name};
+use crate::proxy::api::{self, Code, MessageType, SendResultEntry, TransactionResolution, TransactionSource};
+use crate::proxy::brokers::command;
+use crate::proxy::error::require;
+use crate::proxy::grpc::Caller;
+use crate::proxy::message::Sent;
+use crate::proxy::routes::{AGE, Route};
+use crate::proxy::{Error, Shared, TransactionId, catalogue};
+
+/// How long a broker may take for a message, within these bounds a little less than the client waits: its next attempt then avoids that broker.
+const SEND_PATIENCE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+
+/// Checks all messages, then stores one after the other. None is stored after one that has failed, so their order holds.
+pub(in crate::proxy) async fn send(
+    caller: &Caller,
+    request: &api::SendMessageRequest,
+) -> Result<api::SendMessageResponse, Error> {
+    let shared = caller.shared();
+    let first = request
+        .messages
+        .first()
+        .ok_or_else(|| Error::refused(Code::MessageCorrupted, "there is no message to send"))?;
+    let topic = topic_of(&first.topic)?;
+    let mut messages = Vec::with_capacity(request.messages.len());
+    for message in &request.messages {
+        require!(message.topic == first.topic, MessageCorrupted, "the messages of one send have different topics");
+        messages.push(Sent::check(message, topic, &shared.options, shared.wall())?);
+    }
+    let route = shared.routes.topic(topic).await?;
+    for message in &messages {
+        check_type(shared, topic, &route, message.kind).await?;
+    }
+    let (mut entries, mut status) = (Vec::with_capacity(messages.len()), api::Status::from(Code::Ok));
+    for message in &messages {
+        let mut entry = SendResultEntry::default();
+        if status.code() == Code::Ok {
+            match store(caller, topic, &route, message).await {
+                Ok(stored) => entry = stored,
+                Err(error) => status = error.status(),
+            }
+        }
+        entries.push(SendResultEntry { status: Some(status.clone()), message_id: message.id.to_owned(), ..entry });
+    }
+    Ok(api::SendMessageResponse { status: overall(entries.iter().flat_map(|entry| &entry.status)), entries })
+}
+
+async fn check_type(shared: &Shared, topic: &str, route: &Route, kind: MessageType) -> Result<(), Error> {
+    if shared.options.checks_message_type && !topic_name::is_retry(topic) && !topic_name::is_dlq(topic) {
+        let (types, name) = (catalogue::types(shared, topic, route, AGE).await?, kind.as_str_name());
+        require!(
+            types.contains(&kind),
+            MessagePropertyConflictWithType,
+            "{topic} takes no {name} messages: mqadmin updateTopic -a +message.type={name} makes a topic that does"
+        );
+    }
+    Ok(())
+}
+
+async fn store(caller: &Caller, topic: &str, route: &Route, message: &Sent<'_>) -> Result<SendResultEntry, Error> {
+    let shared = caller.shared();
+    let queue = match message.order_key {
+        Some(key) => route.queue_of(key),
+        None => route.next_queue(&|master| shared.brokers.is_well(master)),
+    };
+    let (master, queue_id) = queue.ok_or_else(|| no_queue(shared, topic, "writable"))?;
+    let is_transaction = message.kind == MessageType::Transaction;
+    if is_transaction {
+        caller.session()?.observe(
+            None,
+            false,
+            &SubscriptionData { topic: topic.to_owned(), ..SubscriptionData::default() },
+        );
+    }
+    let header = SendRequest {
+        producer_group: topic,
+        topic,
+        // Itself, so that a route that is out of date does not bring a deleted topic back.
+        default_topic: topic,
+        default_topic_queue_nums: catalogue::NEW_TOPIC_QUEUES,
+        queue_id,
+        sys_flag: message.sys_flag,
+        born_timestamp: message.born,
+        properties: Some(&message.properties),
+        reconsume_times: Some(0),
+        ..SendRequest::default()
+    };
+    let question = command(request::SEND_MESSAGE_V2, |ext| header.encode_v2(ext));
+    let question = Command { body: message.body.clone().into(), serialization: Serialization::Binary, ..question };
+    let (least, most) = SEND_PATIENCE;
+    let patience = caller.time_left().map_or(most, |left| (left - left / 16).clamp(least, most));
+    let answer = shared.brokers.send(master, question, patience).await?;
+    let stored = SendResponse::decode(&answer.ext).map_err(Error::unreadable)?;
+    let mut entry = SendResultEntry {
+        offset: stored.queue_offset.0,
+        recall_handle: stored.recall_handle.unwrap_or_default().to_owned(),
+        ..SendResultEntry::default()
+    };
+    if is_transaction {
+        let (_, place) =
+            message_id::decode(stored.msg_id).ok_or_else(|| Error::unreadable("msgId names no place in the log"))?;
+        entry.transaction_id = TransactionId { broker: &master.name, offset: stored.queue_offset, place }.to_string();
+    }
+    Ok(entry)
+}
+
+pub(in crate::proxy) async fn end_transaction(
+    caller: &Caller,
+    request: &api::EndTransactionRequest,
+) -> Result<api::EndTransactionResponse, Error> {
+    let (shared, topic) = (caller.shared(), topic_of(&request.topic)?);
+    let id = TransactionId::parse(&request.transaction_id)?;
+    let commit_or_rollback = match request.resolution() {
+        TransactionResolution::Commit => sys_flag::TRANSACTION_COMMIT,
+        TransactionResolution::Rollback => sys_flag::TRANSACTION_ROLLBACK,
+        // The broker will ask again, and Java's would not answer.
+        TransactionResolution::Unspecified => return Ok(api::EndTransactionResponse::default()),
+    };
+    let header = EndTransaction {
+        topic: Some(topic),
+        producer_group: topic,
+        tran_state_table_offset: id.offset,
+        commit_log_offset: id.place,
+        commit_or_rollback,
+        from_transaction_check: request.source() == TransactionSource::SourceServerCheck,
+        msg_id: &request.message_id,
+        transaction_id: Some(&request.message_id),
+        broker_name: Some(id.broker),
+    };
+    let master = shared.routes.master(id.broker).await?;
+    shared.brokers.ask(&master, command(request::END_TRANSACTION, |ext| header.encode(ext))).await?;
+    Ok(api::EndTransactionResponse::default())
+}
+
+pub(in crate::proxy) async fn recall(
+    caller: &Caller,
+    request: &api::RecallMessageRequest,
+) -> Result<api::RecallMessageResponse, Error> {
+    let (shared, topic) = (caller.shared(), topic_of(&request.topic)?);
+    let route = shared.routes.topic(topic).await?;
+    check_type(shared, topic, &route, MessageType::Delay).await?;
+    let broker =
+        RecallHandle::decode(&request.recall_handle).map_err(|error| Error::refused(Code::BadRequest, error))?.broker;
+    let share = route.shares.iter().find(|share| *share.master.name == broker);
+    let share = share.ok_or_else(|| Error::refused(Code::BadRequest, Error::NoMaster(broker)))?;
+    let header = RecallRequest { producer_group: Some(topic), topic, recall_handle: &request.recall_handle };
+    let answer = shared.brokers.ask(&share.master, command(request::RECALL_MESSAGE, |ext| header.encode(ext))).await?;
+    let message_id = RecallResponse::decode(&answer.ext).map_err(Error::unreadable)?.msg_id.to_owned();
+    Ok(api::RecallMessageResponse { status: None, message_id })
+}

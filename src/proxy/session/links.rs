@@ -1,0 +1,175 @@
+//! A client's own connections to brokers. Brokers know a client by its connection: there tools find it, and there its transactions are checked.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Session;
+use super::relay::Relay;
+use crate::env::TaskKind;
+use crate::protocol::body::heartbeat::{
+    ConsumeType, ConsumerData, HeartbeatData, MessageModel, ProducerData, SubscriptionData,
+};
+use crate::protocol::codes::{request, version};
+use crate::protocol::command::Command;
+use crate::proxy::api::MessageType;
+use crate::proxy::brokers::{ANSWER_PATIENCE, success, with_body};
+use crate::proxy::routes::{AGE, Master};
+use crate::proxy::{Error, Shared, catalogue};
+use crate::remoting::Connection;
+
+/// Between heartbeats to brokers, as of remoting clients.
+const ANNOUNCE_EVERY: Duration = Duration::from_secs(30);
+
+/// The same after one has failed.
+const ANNOUNCE_AGAIN: Duration = Duration::from_secs(3);
+
+/// Topics of one client that brokers are told of.
+const TOPICS_MAX: usize = 1_024;
+
+/// What a client produces or consumes.
+#[derive(Clone, Default)]
+pub(in crate::proxy) struct Interest {
+    /// None of a producer.
+    pub group: Option<String>,
+    pub is_lite: bool,
+    /// With the filters of a consumer.
+    pub topics: Vec<SubscriptionData>,
+}
+
+/// Closed when it is dropped.
+pub(super) struct Link {
+    address: Arc<str>,
+    connection: Connection,
+}
+
+impl Drop for Link {
+    fn drop(&mut self) {
+        if !self.connection.is_closed() {
+            self.connection.close("its client has left the Proxy");
+        }
+    }
+}
+
+impl Session {
+    /// Asks a broker over the client's own connection.
+    pub(in crate::proxy) async fn call(
+        self: &Arc<Self>,
+        shared: &Shared,
+        master: &Master,
+        command: Command,
+        patience: Duration,
+    ) -> Result<Command, Error> {
+        let known = find(&mut self.state().links, master);
+        let connection = match known {
+            Some(connection) => connection,
+            None => Box::pin(self.connect(shared, master)).await?,
+        };
+        success(connection.call(command, patience).await?)
+    }
+
+    pub(in crate::proxy) fn interest(&self) -> Interest {
+        self.state().interest.clone()
+    }
+
+    /// What the client says of itself. A producer keeps the topics that it has used without naming them.
+    pub(in crate::proxy) fn declare(&self, interest: Interest) {
+        let mut state = self.state();
+        if interest.group.is_some() {
+            state.interest.topics.clear();
+        }
+        state.announce_at = Duration::ZERO;
+        drop(state);
+        for topic in interest.topics.iter().take(TOPICS_MAX) {
+            self.observe(interest.group.as_deref(), interest.is_lite, topic);
+        }
+    }
+
+    /// What a call shows of a client, which may have said it to a Proxy before this one.
+    pub(in crate::proxy) fn observe(&self, group: Option<&str>, is_lite: bool, used: &SubscriptionData) {
+        let mut state = self.state();
+        let interest = &mut state.interest;
+        if interest.topics.len() < TOPICS_MAX && interest.topics.iter().all(|known| known.topic != used.topic) {
+            (interest.group, interest.is_lite) = (group.map(str::to_owned), is_lite);
+            interest.topics.push(used.clone());
+            state.announce_at = Duration::ZERO;
+        }
+    }
+
+    /// Has the brokers told of the client, if that is due.
+    pub(in crate::proxy) fn announce(self: &Arc<Self>, shared: &Arc<Shared>, now: Duration) {
+        let mut state = self.state();
+        // A producer without telemetry would take checks away from those that can answer them.
+        let is_there = state.outlet().is_some() || state.interest.group.is_some() && !state.links.is_empty();
+        if !is_there || state.is_announcing || now < state.announce_at {
+            return;
+        }
+        (state.is_announcing, state.announce_at) = (true, now + ANNOUNCE_EVERY);
+        shared.spawn(TaskKind::Proxy, Arc::clone(self).beat(Arc::clone(shared), state.interest.clone()));
+    }
+
+    async fn beat(self: Arc<Self>, shared: Arc<Shared>, interest: Interest) {
+        let (mut masters, mut has_failed) = (Vec::<Master>::new(), false);
+        for wanted in &interest.topics {
+            match concerned(&shared, &wanted.topic, interest.group.is_some()).await {
+                Ok(mut more) => {
+                    more.retain(|master| masters.iter().all(|known| known.name != master.name));
+                    masters.append(&mut more);
+                }
+                Err(_) => has_failed = true,
+            }
+        }
+        let beat = with_body(request::HEART_BEAT, &heartbeat(&self.id, interest));
+        let beat = Command { language: self.language, version: version::OURS, ..beat };
+        for master in &masters {
+            has_failed |= self.call(&shared, master, beat.clone(), ANSWER_PATIENCE).await.is_err();
+        }
+        let mut state = self.state();
+        state.is_announcing = false;
+        if has_failed {
+            state.announce_at = shared.steady() + ANNOUNCE_AGAIN;
+        }
+    }
+
+    async fn connect(self: &Arc<Self>, shared: &Shared, master: &Master) -> Result<Connection, Error> {
+        let relay = Relay { session: Arc::downgrade(self), broker: Arc::clone(&master.name), env: shared.env.clone() };
+        let connection = shared.brokers.link(master, self.remote, Arc::new(relay)).await?;
+        let link = Link { address: Arc::clone(&master.address), connection: connection.clone() };
+        let mut state = self.state();
+        if let Some(faster) = find(&mut state.links, master) {
+            return Ok(faster);
+        }
+        if !state.has_ended {
+            state.links.push(link);
+        }
+        Ok(connection)
+    }
+}
+
+fn find(links: &mut Vec<Link>, master: &Master) -> Option<Connection> {
+    links.retain(|link| !link.connection.is_closed());
+    links.iter().find(|link| link.address == master.address).map(|link| link.connection.clone())
+}
+
+/// The brokers that have to know of a client of `topic`: of a producer only those that may check a transaction.
+async fn concerned(shared: &Shared, topic: &str, is_consumer: bool) -> Result<Vec<Master>, Error> {
+    let route = shared.routes.topic(topic).await?;
+    let matters = is_consumer
+        || !shared.options.checks_message_type
+        || catalogue::types(shared, topic, &route, AGE).await?.contains(&MessageType::Transaction);
+    Ok(if matters { route.masters() } else { Vec::new() })
+}
+
+fn heartbeat(client: &str, Interest { group, is_lite, topics }: Interest) -> HeartbeatData {
+    let mut beat = HeartbeatData { client_id: client.to_owned(), ..HeartbeatData::default() };
+    match group {
+        Some(group_name) => beat.consumer_data_set.push(ConsumerData {
+            group_name,
+            consume_type: ConsumeType::ConsumePop,
+            message_model: if is_lite { MessageModel::LiteSelective } else { MessageModel::Clustering },
+            subscription_data_set: topics,
+            ..ConsumerData::default()
+        }),
+        None => beat.producer_data_set.extend(topics.into_iter().map(|used| ProducerData { group_name: used.topic })),
+    }
+    beat
+}

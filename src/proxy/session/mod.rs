@@ -1,0 +1,173 @@
+//! What the Proxy knows of a client while it is there.
+//!
+//! ```text
+//! client <--telemetry-- relay <--checks, questions of tools-- links: one connection to each of its brokers, for heartbeats and long polls
+//!                       leases: what a push consumer holds       upkeep: renews leases, repeats heartbeats, ends sessions
+//! ```
+//!
+//! Invariants: no call needs a session that was there before it; a session that ends gives back its leases and closes its links.
+
+mod leases;
+mod links;
+mod relay;
+mod upkeep;
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use bytes::Bytes;
+use hashbrown::HashMap;
+use tokio::sync::mpsc;
+
+use super::budget::Account;
+use super::receipts::Delivery;
+use super::{Error, locked};
+
+pub(super) use links::Interest;
+pub(super) use upkeep::{end, look_after};
+
+/// The clients by their ids.
+pub(super) struct Sessions {
+    table: Mutex<HashMap<Arc<str>, Arc<Session>>>,
+    limit: usize,
+}
+
+/// One client, over however many connections it calls.
+pub(super) struct Session {
+    id: Arc<str>,
+    remote: SocketAddr,
+    language: u8,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    heard: Duration,
+    /// Telemetry streams and long polls that are open.
+    streams: usize,
+    /// One of them was broken off.
+    is_leaving: bool,
+    has_ended: bool,
+    outlets: Vec<Outlet>,
+    questions: Vec<relay::Question>,
+    interest: Interest,
+    links: Vec<links::Link>,
+    /// When the brokers are told of the client next.
+    announce_at: Duration,
+    is_announcing: bool,
+    leases: leases::Leases,
+    is_renewing: bool,
+}
+
+/// The way into a telemetry stream.
+pub(super) struct Outlet {
+    pub(super) frames: mpsc::Sender<Bytes>,
+    pub(super) account: Arc<Account>,
+}
+
+/// An open stream, which shows that its client is there.
+pub(super) struct Presence<'s>(&'s Session);
+
+impl Sessions {
+    pub(super) fn new(limit: usize) -> Sessions {
+        Sessions { table: Mutex::default(), limit }
+    }
+
+    /// The session of a client that calls, a new one if it has none.
+    pub(super) fn enter(
+        &self,
+        id: &str,
+        remote: SocketAddr,
+        language: u8,
+        now: Duration,
+    ) -> Result<Arc<Session>, Error> {
+        let mut table = locked(&self.table);
+        if let Some(session) = table.get(id) {
+            session.state().heard = now;
+            return Ok(Arc::clone(session));
+        }
+        if table.len() >= self.limit {
+            return Err(Error::Busy("limits.sessions"));
+        }
+        let state = Mutex::new(State { heard: now, ..State::default() });
+        let session = Arc::new(Session { id: id.into(), remote, language, state });
+        table.insert(Arc::clone(&session.id), Arc::clone(&session));
+        Ok(session)
+    }
+
+    pub(super) fn find(&self, id: &str) -> Option<Arc<Session>> {
+        locked(&self.table).get(id).cloned()
+    }
+
+    pub(super) fn all(&self) -> Vec<Arc<Session>> {
+        locked(&self.table).values().cloned().collect()
+    }
+}
+
+impl Session {
+    fn state(&self) -> MutexGuard<'_, State> {
+        locked(&self.state)
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        self.state().has_ended
+    }
+
+    pub(super) fn open_stream(&self) -> Presence<'_> {
+        self.state().streams += 1;
+        Presence(self)
+    }
+
+    /// From now on the client is told things there.
+    pub(super) fn listen(&self, outlet: Outlet) {
+        let mut state = self.state();
+        state.outlets.retain(|outlet| !outlet.frames.is_closed());
+        if !state.has_ended {
+            state.outlets.push(outlet);
+        }
+    }
+
+    pub(super) fn is_listening(&self) -> bool {
+        self.state().outlet().is_some()
+    }
+
+    /// Keeps a message for the client until it says what became of it; `false` if the client is gone.
+    pub(super) fn lease(&self, delivery: &Delivery<'_>, now: Duration) -> bool {
+        let mut state = self.state();
+        state.leases.add(delivery, now);
+        !state.has_ended
+    }
+
+    pub(super) fn release(&self, delivery: &Delivery<'_>) {
+        self.state().leases.remove(delivery);
+    }
+
+    pub(super) fn leased(&self) -> usize {
+        self.state().leases.len()
+    }
+}
+
+impl State {
+    fn outlet(&self) -> Option<&Outlet> {
+        self.outlets.iter().rfind(|outlet| !outlet.frames.is_closed())
+    }
+}
+
+impl Presence<'_> {
+    /// The stream ends before its time. With the last one the links close, so that brokers keep no poll for nobody.
+    pub(super) fn break_off(self) {
+        self.0.state().is_leaving = true;
+    }
+}
+
+impl Drop for Presence<'_> {
+    fn drop(&mut self) {
+        let mut state = self.0.state();
+        state.streams -= 1;
+        if state.streams == 0 && std::mem::take(&mut state.is_leaving) {
+            state.links.clear();
+            state.announce_at = Duration::ZERO;
+        }
+    }
+}
