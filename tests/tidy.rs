@@ -126,7 +126,7 @@ fn nobody_knows_a_floor_above() {
 /// A request borrows the parts of a broker that it needs; none of them knows another one, or who asks.
 #[test]
 fn no_part_of_a_broker_names_another() {
-    const PARTS: [&str; 5] = ["answers", "catalogue", "clients", "consumption", "schedule"];
+    const PARTS: [&str; 6] = ["answers", "catalogue", "clients", "consumption", "schedule", "transactions"];
     /// What all of them may look at.
     const SHARED: [&str; 6] = ["action", "changes", "error", "event", "scan", "turn"];
     let mut wrong = Vec::new();

@@ -246,6 +246,8 @@ pub enum Cleaning {
 pub enum AfterAppend {
     /// A producer waits.
     Send(super::requests::send::Sent),
+    /// A transaction ends, or its half message is copied.
+    Transaction(Box<super::transactions::Written>),
     /// A consumer has answered a message.
     Reply {
         /// The reply.
@@ -318,6 +320,13 @@ pub enum AfterCall {
 /// What a message was given to another master for.
 #[derive(Debug)]
 pub enum AfterEscape {
+    /// An open transaction is handed over.
+    Half {
+        /// In which of the times that this slave has acted.
+        generation: u64,
+        /// The place of its half message.
+        offset: QueueOffset,
+    },
     /// A delayed message came due.
     Delayed {
         /// Delay level, from 1.

@@ -51,6 +51,7 @@ use super::role::slaves::Slaves;
 use super::schedule::Schedule;
 use super::schedule::delay::Delays;
 use super::stats::{MessageKind, Stats};
+use super::transactions::Transactions;
 use super::turn::Turn;
 use super::unique_ids::UniqueIds;
 
@@ -90,6 +91,7 @@ pub struct Core {
     pub(super) turn: Turn,
     pub(super) catalogue: Catalogue,
     pub(super) clients: Clients,
+    pub(super) transactions: Transactions,
     pub(super) consumption: Consumption,
     pub(super) schedule: Schedule,
     pub(super) leadership: Leadership,
@@ -168,6 +170,7 @@ impl Core {
             schedule: Schedule::new(delays),
             leadership,
             answers,
+            transactions: Transactions::default(),
             stats: Stats::default(),
             topics_seen: None,
             early: Early::default(),
@@ -191,6 +194,7 @@ impl Core {
             Event::Pulled(pulled) => self.pulled(&pulled),
             Event::NothingPulled { pull, read } => self.nothing_pulled(pull, &read, actions),
             Event::RecordRead { then, record } => self.record_read(then, record, actions),
+            Event::TransactionsRead(found) => requests::transaction::found(self, *found, actions),
             Event::ReplyPushed { reply, answer } => self.reply_pushed(reply, answer, actions),
             Event::DelayedRead { level, from, units } => self.delayed_read(level, from, units, actions),
             Event::OffsetsFound { search, offsets } => self.offsets_found(now, &search, offsets, actions),
@@ -242,6 +246,7 @@ impl Core {
                 }
             }
             AfterAppend::Send(sent) => self.sent(took, sent, result, actions),
+            AfterAppend::Transaction(written) => requests::transaction::written(self, *written, result, actions),
             AfterAppend::Reply { reply, taken, goal } => {
                 self.reply_stored(took, (&reply, taken, goal), result, actions);
             }
@@ -285,6 +290,7 @@ impl Core {
         self.join(actions);
         self.keep_member(now, actions);
         self.answer_early(now, actions);
+        requests::transaction::upkeep(self, actions);
         self.ask_for_ends(actions);
         if self.delivers() {
             let polls = self.schedule.delays.poll(self.turn.time);
@@ -328,6 +334,7 @@ impl Core {
             ),
             self.schedule.delays.next_deadline().filter(|_| self.delivers()),
             self.join_deadline(),
+            self.transactions.next_deadline(),
             self.early_deadline(),
             self.ends_deadline(),
             self.leadership.replicas.leaves_at,

@@ -108,6 +108,9 @@ impl Core {
     /// Another master has stored the message, or none has.
     pub(super) fn escaped(&mut self, then: AfterEscape, result: Result<(), String>, actions: &mut Vec<Action>) {
         match (then, result) {
+            (AfterEscape::Half { generation, offset }, result) => {
+                self.transactions.handed_over(&self.turn, (generation, offset), result);
+            }
             (AfterEscape::Delayed { level, offset }, Ok(())) => {
                 // Its bytes are counted where it is stored.
                 self.stats.handed_out(self.turn.time.steady, &self.schedule.topic, &self.schedule.group, 1, 0);

@@ -220,7 +220,13 @@ pub enum Error {
         /// Which limit.
         reason: String,
     },
-    /// Transactions are not served.
+    /// A producer's or operator's word on a transaction comes too late.
+    #[error("the transaction is not changed: {why}")]
+    TransactionClosed {
+        /// What has become of it.
+        why: &'static str,
+    },
+    /// `rejectTransactionMessage`.
     #[error("the broker[{broker}] sending transaction message is forbidden")]
     TransactionRejected {
         /// Its address.
@@ -328,6 +334,7 @@ impl Error {
             | Error::GroupForbidden { .. }
             | Error::TransactionRejected { .. }
             | Error::ConfigForbidden { .. } => response::NO_PERMISSION,
+            Error::TransactionClosed { .. } => response::ILLEGAL_OPERATION,
             Error::TopicNotExist { .. } => response::TOPIC_NOT_EXIST,
             Error::GroupNotExist { .. } => response::SUBSCRIPTION_GROUP_NOT_EXIST,
             Error::SubscriptionGroupUnknown { .. } | Error::SubscriptionNotExist { .. } => {

@@ -48,6 +48,8 @@ pub enum Event {
         /// The record, or why it could not be read.
         record: Result<Option<Bytes>, String>,
     },
+    /// Half messages were read, or what the log says of them.
+    TransactionsRead(Box<super::transactions::Found>),
     /// The client that has asked has taken its reply, or not.
     ReplyPushed {
         /// The reply.

@@ -15,6 +15,7 @@
 //! catalogue/    topics, groups and their changes          clients/     who is connected, locks of queues
 //! consumption/  offsets, pulls that wait for messages     schedule/    what is delivered later
 //! answers/      who waits until a promise is safe         leadership/  who decides the role; logs of the others (role/, raft/, replicas.rs)
+//! transactions/ half messages, until their producers decide
 //! ```
 //!
 //! The actor drains its mailbox into one batch: many requests become one write, one sync, one round of replies. Pulls and
@@ -64,6 +65,7 @@ pub mod stats;
 mod survey;
 #[cfg(test)]
 mod testing;
+pub mod transactions;
 pub mod turn;
 pub mod unique_ids;
 mod upstream;

@@ -74,6 +74,8 @@ pub struct Snapshot {
     pub incoming: Vec<TopicCounts>,
     /// Messages handed out and given back.
     pub outgoing: Vec<GroupCounts>,
+    /// Transactions by topic; without a name, of [`OTHERS`].
+    pub transactions: Vec<(Option<Arc<str>>, super::transactions::Counts)>,
     /// Connections of producers.
     pub producers: Vec<ProducerConnections>,
     /// Connections of consumers.
@@ -220,6 +222,7 @@ impl Core {
             groups: self.catalogue.groups.len(),
             incoming: self.incoming_of_others(),
             outgoing: self.outgoing_of_others().into_iter().collect(),
+            transactions: self.transactions.counts(),
             producers: producers(self.clients.producers.iter().map(|(_, members)| members)),
             consumers: Vec::new(),
             lags: Vec::new(),

@@ -38,7 +38,7 @@ mod values;
 pub use checked::{
     Addresses, Broker, BrokerLimits, Config, Container, ContainerLimits, ContainerPorts, DelayLevels, Dledger, Flush,
     FlushDiskType, Group, Http, KeyIndex, LogFile, Namesrv, Peer, Ports, Proxy, Registration, Replication, Requests,
-    Retention, Role, STORE_FILES, StoreOptions, Timers, Topics, Transfer,
+    Retention, Role, STORE_FILES, StoreOptions, Timers, Topics, Transactions, Transfer,
 };
 pub use document::{document, ignored_keys};
 pub use error::{Error, Errors, PathCollision, Place, Warning, Warnings};

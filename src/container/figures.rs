@@ -6,6 +6,7 @@ use crate::broker::Snapshot;
 use crate::broker::snapshot::{
     CREATION_MILLIS_BOUNDS, Creation, GroupCounts, GroupLag, OTHERS, PAIRS_SHOWN_MAX, SIZE_BOUNDS, TopicCounts,
 };
+use crate::broker::transactions::FINISH_MILLIS_BOUNDS;
 use crate::observe::catalogue::{self as series, Family};
 use crate::observe::exposition::{Buckets, Exposition, Owner, Source, count};
 use crate::ordered::OrderedMap;
@@ -36,7 +37,7 @@ pub(super) fn sources(owner: &Owner, broker: &Arc<Snapshot>) -> Vec<Source> {
         })
     };
     let longest = broker.incoming.len().max(broker.outgoing.len()).max(broker.lags.len());
-    let whole = [add_broker, add_replication, add_store, add_creations, add_clients].map(source);
+    let whole = [add_broker, add_replication, add_store, add_transactions, add_creations, add_clients].map(source);
     whole.into_iter().chain((0..longest).step_by(PIECE).map(piece)).collect()
 }
 
@@ -122,6 +123,19 @@ fn add_outgoing(page: &mut Exposition, owner: &Owner, pairs: &[GroupCounts]) {
         page.add(&series::SENT_BACK_MESSAGES, Some(owner), &by_topic, count(group.totals.sent_back));
         let by_group = [&*group.group, &*group.topic, word(group.is_system)];
         page.add(&series::SEND_TO_DLQ_MESSAGES, Some(owner), &by_group, count(group.totals.dead));
+    }
+}
+
+fn add_transactions(page: &mut Exposition, owner: &Owner, broker: &Snapshot) {
+    for (topic, counts) in &broker.transactions {
+        let labels = [topic.as_deref().unwrap_or(OTHERS)];
+        page.add(&series::HALF_MESSAGES, Some(owner), &labels, count(counts.open));
+        page.add(&series::COMMIT_MESSAGES, Some(owner), &labels, count(counts.commits.iter().sum()));
+        page.add(&series::ROLLBACK_MESSAGES, Some(owner), &labels, count(counts.rollbacks));
+        page.add(&series::TRANSACTIONS_GIVEN_UP, Some(owner), &labels, count(counts.given_up));
+        let buckets =
+            Buckets { bounds: &FINISH_MILLIS_BOUNDS, counts: &counts.commits, sum: count(counts.finish_millis) };
+        page.histogram(&series::FINISH_MESSAGE_LATENCY, Some(owner), &labels, buckets);
     }
 }
 

@@ -114,6 +114,14 @@ families! {
         "Age of the oldest message not handed out.";
     SEND_TO_DLQ_MESSAGES = "rocketmq_send_to_dlq_messages_total" Counter Broker ["consumer_group", "topic", "is_system"]
         "Messages that went to the dead letter queue.";
+    HALF_MESSAGES = "rocketmq_half_messages" Gauge Broker ["topic"]
+        "Open transactions, at the broker that checks them.";
+    COMMIT_MESSAGES = "rocketmq_commit_messages_total" Counter Broker ["topic"]
+        "Transactions committed.";
+    ROLLBACK_MESSAGES = "rocketmq_rollback_messages_total" Counter Broker ["topic"]
+        "Transactions rolled back.";
+    FINISH_MESSAGE_LATENCY = "rocketmq_finish_message_latency_milliseconds" Histogram Broker ["topic"]
+        "From the birth of a message to its commit, in milliseconds (Java puts seconds under this name).";
     RPC_LATENCY = "rocketmq_rpc_latency_milliseconds" Histogram Broker ["protocol_type", "request_code", "response_code", "is_long_polling", "result"]
         "From the arrival of a request to its answer, in milliseconds.";
     PROXY_UP = "rocketmq_proxy_up" Gauge Process ["cluster", "node_type", "node_id", "proxy_mode"]
@@ -137,6 +145,8 @@ families! {
         "How often the broker was started again after a failure.";
     BROKER_START_SECONDS = "mqcontainer_broker_start_seconds" Gauge Broker []
         "How long its last start took, recovery of the store included.";
+    TRANSACTIONS_GIVEN_UP = "mqcontainer_transactions_given_up_total" Counter Broker ["topic"]
+        "Transactions that no producer has decided in transactionCheckMax checks.";
     MAILBOX_DEPTH = "mqcontainer_mailbox_depth" Gauge Broker []
         "Requests that wait for the broker's owner task.";
     MAILBOX_REFUSED = "mqcontainer_mailbox_refused_total" Counter Broker []

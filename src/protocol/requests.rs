@@ -141,6 +141,7 @@ table! {
         SEND_MESSAGE                             | Send    | Write;
         SEND_MESSAGE_V2                          | Send    | Write;
         SEND_BATCH_MESSAGE                       | Send    | Write;
+        END_TRANSACTION                          | Send    | Write;
         SEND_REPLY_MESSAGE                       | Send    | Write;
         SEND_REPLY_MESSAGE_V2                    | Send    | Write;
         CONSUMER_SEND_MSG_BACK                   | Send    | GiveBack;
@@ -162,6 +163,7 @@ table! {
         SEARCH_OFFSET_BY_TIMESTAMP               | Control | Ends;
         GET_MAX_OFFSET                           | Control | Ends;
         GET_MIN_OFFSET                           | Control | Ends;
+        RESUME_CHECK_HALF_MESSAGE                | Control | Write;
         QUERY_CONSUME_QUEUE                      | Control | Nothing;
 
         // Topics
@@ -303,8 +305,8 @@ mod tests {
 
     /// What Java serves and this program refuses.
     const REFUSED: [&[i32]; 8] = [
-        // Transactions, recalled messages.
-        &[END_TRANSACTION, RESUME_CHECK_HALF_MESSAGE, RECALL_MESSAGE],
+        // Recalled messages.
+        &[RECALL_MESSAGE],
         // POP.
         &[POP_MESSAGE, ACK_MESSAGE, BATCH_ACK_MESSAGE, PEEK_MESSAGE, CHANGE_MESSAGE_INVISIBLETIME, NOTIFICATION],
         &[POLLING_INFO, POP_ROLLBACK, QUERY_ASSIGNMENT, SET_MESSAGE_REQUEST_MODE],

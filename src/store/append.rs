@@ -23,7 +23,7 @@ use super::shared::Shared;
 use crate::env::File;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::properties;
-use crate::protocol::record::{self, BLANK_SIZE, NewRecord};
+use crate::protocol::record::{self, BLANK_SIZE, NewRecord, RecordView};
 use crate::protocol::sys_flag;
 
 /// Bytes a record may have beyond `maxMessageSize`: head, topic and properties (Java: `MessageExtEncoder`).
@@ -57,7 +57,27 @@ pub struct NewMessage {
 }
 
 impl NewMessage {
-    fn as_record(&self) -> NewRecord<'_> {
+    /// The message of a record, which was parsed from `bytes`.
+    #[must_use]
+    pub fn of_record(record: &RecordView<'_>, bytes: &Bytes) -> NewMessage {
+        NewMessage {
+            topic: record.topic.into(),
+            queue: record.queue_id,
+            flag: record.flag,
+            sys_flag: record.sys_flag,
+            born: record.born_timestamp,
+            born_host: record.born_host,
+            store_host: record.store_host,
+            reconsume_times: record.reconsume_times,
+            prepared_transaction_offset: record.prepared_transaction_offset,
+            properties: bytes.slice_ref(record.properties),
+            body: bytes.slice_ref(record.body),
+        }
+    }
+
+    /// What its record is made of.
+    #[must_use]
+    pub fn as_record(&self) -> NewRecord<'_> {
         NewRecord {
             topic: &self.topic,
             queue_id: self.queue,

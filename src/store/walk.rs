@@ -1,6 +1,6 @@
 //! Reading the log record by record, for jobs.
 
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 
@@ -9,11 +9,38 @@ use super::error::{Error, ReadError};
 use super::log::Patience;
 use super::record::{self, Found};
 use super::shared::Shared;
+use super::view::View;
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::record::{BodyCrc, RecordView};
 
 /// The log is read in pieces of this many bytes.
 const WINDOW_BYTES: usize = 1 << 20;
+
+impl View {
+    /// Shows the first records of a part of the log, about `bytes` of them, and says where to go on. The part begins with a record, or before the log.
+    ///
+    /// # Errors
+    /// Always [`ReadError::WouldBlock`] without patience; a failed read.
+    pub fn walk(
+        &self,
+        part: Range<PhysicalOffset>,
+        bytes: i64,
+        patience: Patience,
+        each: &mut dyn FnMut(&RecordView<'_>),
+    ) -> Result<PhysicalOffset, ReadError> {
+        if patience == Patience::CachedOnly {
+            return Err(ReadError::WouldBlock);
+        }
+        let from = part.start.max(self.log_range().0);
+        let next = walk(&self.shared, from, part.end, |record| {
+            each(record);
+            if record.physical_offset - from < bytes { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        });
+        // Retention may have been faster; else no step forward means that nothing whole is left.
+        let next = next.map_err(ReadError::Failed)?.max(self.log_range().0);
+        Ok(if next > from { next } else { part.end })
+    }
+}
 
 /// Shows all records that begin at `from` or behind it and end at `to` or before it, but those that are damaged; `from` must be the start of a
 /// record or of a file. Returns the end of the last one that was shown, or of the file if a blank follows it.

@@ -138,7 +138,7 @@ fn kinds() -> Vec<Row> {
     let big = vec![b'x'; MESSAGE_MAX + 1];
     let too_big = (13, "at most");
     vec![
-        send("a transaction", &[("i", "TRAN_MSG\u{1}true\u{2}")], 16, "transaction message is forbidden"),
+        send("a delayed transaction", &[("i", "TRAN_MSG\u{1}true\u{2}DELAY\u{1}1\u{2}")], 13, "cannot be delayed"),
         send("a delivery time", &[("i", "TIMER_DELIVER_MS\u{1}1\u{2}")], 1, "use a delay level"),
         send("long properties", &[("i", &properties)], 13, "at most 32767"),
         changed("a big body", request::SEND_MESSAGE_V2, SEND, &[], &big, too_big),

@@ -32,6 +32,7 @@ mod tests;
 mod timer;
 mod topic_admin;
 pub mod topic_attributes;
+pub(super) mod transaction;
 
 use crate::protocol::body::group::SubscriptionGroupConfig;
 use crate::protocol::codes::{own, request, version};
@@ -137,6 +138,9 @@ impl Core {
             }
             request::SEND_REPLY_MESSAGE | request::SEND_REPLY_MESSAGE_V2 => {
                 return later(self.reply(now, to, from, command, actions));
+            }
+            request::END_TRANSACTION | request::RESUME_CHECK_HALF_MESSAGE => {
+                return transaction::handle(&mut self.transactions, &self.catalogue, &self.turn, to, command, actions);
             }
             request::PULL_MESSAGE | request::LITE_PULL_MESSAGE => {
                 return later(self.pull(now, to, from, command, actions));

@@ -59,6 +59,9 @@ impl Core {
         let (mut topic, config) = self.check_send(now, &header, client)?;
         let given = header.properties.unwrap_or_default();
         let directives = Directives::of(given);
+        if directives.prepares_transaction {
+            return Err(Error::TransactionRejected { broker: self.turn.config.addresses.client.to_string() });
+        }
         self.check_kind(&directives)?;
         let asked = if header.queue_id.0 < 0 { self.next_queue(config.write_queue_nums) } else { header.queue_id };
         let (mut queue, mut properties) = (asked, given.to_owned());

@@ -18,6 +18,7 @@ use crate::broker::catalogue::topics::NewTopic;
 use crate::broker::core::{Client, Core};
 use crate::broker::error::Error;
 use crate::broker::stats::MessageKind;
+use crate::broker::transactions::Prepared;
 use crate::protocol::batch;
 use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::codes::response;
@@ -43,6 +44,8 @@ pub struct Sent {
     pub topic: Arc<str>,
     /// `message_type` of the metrics.
     pub kind: MessageKind,
+    /// The transaction that it begins.
+    half: Option<Box<Prepared>>,
     /// The queue the producer is told.
     queue: QueueId,
     /// UNIQ_KEY; none for a batch.
@@ -150,6 +153,7 @@ impl Core {
     ) -> Result<(Append, Sent), Error> {
         let given = header.properties.unwrap_or_default();
         let directives = Directives::of(given);
+        let is_half = super::transaction::begins(header, &directives)?;
         self.check_kind(&directives)?;
         let asked = if header.queue_id.0 < 0 { self.next_queue(config.write_queue_nums) } else { header.queue_id };
         let mut properties = self.with_room_for_brokers(given);
@@ -157,11 +161,11 @@ impl Core {
         let delay_level = if dead.is_some() { 0 } else { directives.delay_level };
         let (mut topic, mut queue) = dead.unwrap_or((topic, asked));
         let unique_key = self.complete_properties(now, &directives, &mut properties);
-        let kind = message_kind(&directives, delay_level);
+        let kind = if is_half { MessageKind::Transaction } else { message_kind(&directives, delay_level) };
         let goal = self.goal(directives.waits_for_store)?;
         self.delay(delay_level, &mut topic, &mut queue, &mut properties);
-        let message = NewMessage {
-            topic: Arc::clone(&topic),
+        let mut message = NewMessage {
+            topic,
             queue,
             flag: header.flag,
             sys_flag: sys_flag_of(header, config),
@@ -173,8 +177,19 @@ impl Core {
             properties: properties.into(),
             body: command.body.to_bytes(),
         };
-        let sent =
-            Sent { to, topic, kind, queue: asked, unique_key: Some(unique_key), spent: ExtFields::default(), goal };
+        let half =
+            is_half.then(|| self.transactions.prepare(&self.turn, header.producer_group, &mut message)).transpose()?;
+        let topic = Arc::clone(&message.topic);
+        let sent = Sent {
+            to,
+            topic,
+            kind,
+            half,
+            queue: asked,
+            unique_key: Some(unique_key),
+            spent: ExtFields::default(),
+            goal,
+        };
         Ok((Append { messages: smallvec![message] }, sent))
     }
 
@@ -216,9 +231,6 @@ impl Core {
 
     /// What this broker does not serve is refused, never stored as something else.
     pub(super) fn check_kind(&self, given: &Directives<'_>) -> Result<(), Error> {
-        if given.prepares_transaction {
-            return Err(Error::TransactionRejected { broker: self.turn.config.addresses.client.to_string() });
-        }
         // With a delay level the exact time is ignored, as in Java.
         if given.delay_level <= 0 && given.timed {
             return Err(Error::TimerDisabled);
@@ -306,7 +318,7 @@ impl Core {
         let shared = header.properties.unwrap_or_default();
         let goal = self.goal(Directives::of(shared).waits_for_store)?;
         let kind = MessageKind::Normal;
-        let sent = Sent { to, topic, kind, queue, unique_key: None, spent: ExtFields::default(), goal };
+        let sent = Sent { to, topic, kind, half: None, queue, unique_key: None, spent: ExtFields::default(), goal };
         Ok((Append { messages }, sent))
     }
 
@@ -314,7 +326,7 @@ impl Core {
     pub(in crate::broker) fn sent(
         &mut self,
         took: Duration,
-        sent: Sent,
+        mut sent: Sent,
         result: Result<Appended, Error>,
         actions: &mut Vec<Action>,
     ) {
@@ -327,6 +339,9 @@ impl Core {
                 return;
             }
         };
+        if let Some(half) = sent.half.take() {
+            self.transactions.prepared(&self.turn, *half, &appended);
+        }
         // As in Java, what goes to a retry or dead letter topic at once has no part in `rocketmq_messages_in_total`.
         let again = topic_name::is_retry(&sent.topic) || topic_name::is_dlq(&sent.topic);
         self.count_put(&sent.topic, Some(sent.kind).filter(|_| !again), &appended);

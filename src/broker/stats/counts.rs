@@ -11,11 +11,14 @@ pub enum MessageKind {
     Fifo,
     /// With a delay.
     Delay,
+    /// A half message.
+    Transaction,
 }
 
 impl MessageKind {
     /// All of them.
-    pub const ALL: [MessageKind; 3] = [MessageKind::Normal, MessageKind::Fifo, MessageKind::Delay];
+    pub const ALL: [MessageKind; 4] =
+        [MessageKind::Normal, MessageKind::Fifo, MessageKind::Delay, MessageKind::Transaction];
 
     /// The label's value.
     #[must_use]
@@ -24,6 +27,7 @@ impl MessageKind {
             MessageKind::Normal => "normal",
             MessageKind::Fifo => "fifo",
             MessageKind::Delay => "delay",
+            MessageKind::Transaction => "transaction",
         }
     }
 }

@@ -9,6 +9,7 @@ use super::dledger::{Dledger, Peer};
 use super::group::Group;
 use super::replication::Replication;
 use super::store::StoreOptions;
+use super::transactions::Transactions;
 use crate::config::values::Values;
 use crate::protocol::ids::{BrokerId, BrokerIdentity};
 
@@ -33,6 +34,8 @@ pub struct Broker {
     pub dledger: Option<Dledger>,
     /// Topics and groups that come into being by themselves.
     pub topics: Topics,
+    /// When producers are asked about their transactions.
+    pub transactions: Transactions,
     /// How requests are admitted and answered.
     pub requests: Requests,
     /// `messageDelayLevel`.
@@ -120,6 +123,7 @@ impl Broker {
             group: Group::from_values(&values),
             dledger,
             topics: Topics::from_values(&values),
+            transactions: Transactions::from_values(&values),
             requests: Requests::from_values(&values),
             timers: super::Timers::from_values(&values),
             delay_levels: values.delay_levels("messageDelayLevel"),

@@ -9,6 +9,7 @@ mod group;
 mod replication;
 mod store;
 mod timers;
+mod transactions;
 
 use std::path::PathBuf;
 
@@ -24,6 +25,7 @@ pub use group::Group;
 pub use replication::Replication;
 pub use store::{Flush, FlushDiskType, KeyIndex, Retention, StoreOptions, Transfer};
 pub use timers::Timers;
+pub use transactions::Transactions;
 
 /// Everything a process of this program does.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -52,12 +52,7 @@ pub(super) const KEYS: &[Key] = &[
         "Store what consumers reply to requests of producers too, in the cluster's topic for that; who asked gets it either way.",
     )
     .reloadable(),
-    Key::idle(
-        "rejectTransactionMessage",
-        Kind::Bool,
-        "false",
-        "Not yet: transactional messages are refused whatever it says.",
-    ),
+    Key::new("rejectTransactionMessage", Kind::Bool, "false", "Refuse new transactions; open ones still end.").reloadable(),
     Key::new(
         "longPollingEnable",
         Kind::Bool,

@@ -9,6 +9,7 @@ mod proxy;
 mod replication;
 mod store;
 mod timers;
+mod transactions;
 
 use super::units::{TimeUnit, show_bytes};
 
@@ -51,9 +52,15 @@ impl Section {
             Section::Http => &[container::HTTP],
             Section::Proxy => &[proxy::KEYS],
             Section::Namesrv => &[container::NAMESRV],
-            Section::Broker => {
-                &[broker::KEYS, store::KEYS, timers::KEYS, replication::KEYS, group::KEYS, dledger::KEYS]
-            }
+            Section::Broker => &[
+                broker::KEYS,
+                store::KEYS,
+                timers::KEYS,
+                replication::KEYS,
+                transactions::KEYS,
+                group::KEYS,
+                dledger::KEYS,
+            ],
         };
         tables.iter().copied().flatten()
     }

@@ -153,7 +153,7 @@ fn notes(outcome: &Outcome<'_>) -> Vec<String> {
     note(account.timers, "messages of exact timers are not due yet; mqcontainer does not deliver them");
     note(
         outcome.open_transactions as u64,
-        "half messages of transactions have not been committed (or were rolled back); mqcontainer does not ask their producers",
+        "half messages of transactions have not been committed (or were rolled back); the leader will ask the producers of those that are open",
     );
     note(
         outcome.without_half,

@@ -69,10 +69,10 @@ fn sends_are_checked_as_in_java() {
     check("t", &[], &large, 13, "the message has 2049 bytes, at most 2048 are allowed (maxMessageSize)");
     check(
         "t",
-        &[("i", "TRAN_MSG\u{1}true\u{2}")],
+        &[("i", "TRAN_MSG\u{1}true\u{2}DELAY\u{1}1\u{2}")],
         "x",
-        16,
-        "the broker[127.0.0.1] sending transaction message is forbidden",
+        13,
+        "the message is illegal: a message of a transaction cannot be delayed",
     );
     check(
         "t",

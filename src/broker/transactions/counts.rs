@@ -1,0 +1,58 @@
+//! What has become of transactions since the start, by topic (Java: `TransactionMetrics`).
+
+use std::sync::Arc;
+
+use crate::ordered::OrderedMap;
+
+/// Topics with counts of their own, first come first served; the others share theirs.
+const TOPICS_MAX: usize = 1_000;
+
+/// Upper bounds of the buckets of the time until a commit: Java's, from 5 s to a day.
+pub const FINISH_MILLIS_BOUNDS: [u64; 6] = [5_000, 60_000, 600_000, 3_600_000, 43_200_000, 86_400_000];
+
+/// Transactions of one topic.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Counts {
+    /// Open now.
+    pub open: u64,
+    /// Committed, in each bucket of [`FINISH_MILLIS_BOUNDS`] and above.
+    pub commits: [u64; FINISH_MILLIS_BOUNDS.len() + 1],
+    /// How long those took together.
+    pub finish_millis: u64,
+    /// Rolled back.
+    pub rollbacks: u64,
+    /// Checked too often.
+    pub given_up: u64,
+}
+
+impl Counts {
+    pub(super) fn commit(&mut self, took_millis: i64) {
+        let millis = u64::try_from(took_millis).unwrap_or(0);
+        self.commits[FINISH_MILLIS_BOUNDS.partition_point(|bound| *bound < millis)] += 1;
+        self.finish_millis = self.finish_millis.saturating_add(millis);
+    }
+}
+
+#[derive(Default)]
+pub(super) struct TopicCounts {
+    topics: OrderedMap<Arc<str>, Counts>,
+    others: Option<Counts>,
+}
+
+impl TopicCounts {
+    pub(super) fn of(&mut self, topic: &Arc<str>) -> &mut Counts {
+        match self.topics.len() < TOPICS_MAX || self.topics.contains_key(topic) {
+            true => self.topics.entry(Arc::clone(topic)).or_default(),
+            false => self.others.get_or_insert_default(),
+        }
+    }
+
+    pub(super) fn close_all(&mut self) {
+        self.topics.values_mut().chain(&mut self.others).for_each(|counts| counts.open = 0);
+    }
+
+    pub(super) fn all(&self) -> Vec<(Option<Arc<str>>, Counts)> {
+        let named = self.topics.iter().map(|(topic, counts)| (Some(Arc::clone(topic)), *counts));
+        named.chain(self.others.map(|counts| (None, counts))).collect()
+    }
+}

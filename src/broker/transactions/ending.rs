@@ -1,0 +1,231 @@
+//! What producers and operators say about one transaction (Java: `EndTransactionProcessor`, `resumeCheckHalfMessage`).
+
+use std::sync::Arc;
+
+use super::forms::{self, Fingerprint};
+use super::reads::{Fate, Place, Stored, Wanted};
+use super::table::Half;
+use super::{CheckOpen, Duty, Step, Transactions, Written};
+use crate::broker::action::{Action, RequestId};
+use crate::broker::error::Error;
+use crate::broker::turn::Turn;
+use crate::protocol::ids::{PhysicalOffset, QueueOffset};
+use crate::protocol::properties::key;
+use crate::protocol::short_text::ShortText;
+use crate::protocol::topic_name;
+use crate::store::NewMessage;
+
+/// Requests that may wait while the log is read.
+const PARKED_MAX: usize = 512;
+/// Commits that are remembered until the index has them.
+const COMMITTED_MAX: usize = 4_096;
+
+/// What a producer wants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Decision {
+    /// Consumers get the message.
+    Commit,
+    /// Nobody does.
+    Rollback,
+}
+
+/// A producer's word on a half message.
+#[derive(Clone, Debug)]
+pub struct End {
+    /// What is to become of it.
+    pub decision: Decision,
+    /// Its place in the queue.
+    pub offset: QueueOffset,
+    /// The producer's group.
+    pub group: ShortText,
+    /// `transactionId` and `msgId`: one of them is its `UNIQ_KEY`, unless the first is empty.
+    pub ids: [ShortText; 2],
+    /// Whether the producer was asked.
+    pub answers_check: bool,
+}
+
+/// A request about one half message.
+#[derive(Clone, Debug)]
+pub struct Request {
+    /// Who waits.
+    pub to: RequestId,
+    /// Whether the answer is read.
+    pub is_awaited: bool,
+    /// Where the half message lies.
+    pub physical: PhysicalOffset,
+    /// How it ends; none when an operator wants it to be checked again.
+    pub end: Option<End>,
+}
+
+impl Request {
+    fn written(&self, ends: Option<Half>, step: Step) -> Written {
+        Written { to: Some(self.to), is_awaited: self.is_awaited, ends, step }
+    }
+}
+
+impl Transactions {
+    /// Handles a request; the answer follows an append or a read.
+    ///
+    /// # Errors
+    /// When it does not fit the half message that it names.
+    pub fn request(
+        &mut self,
+        turn: &Turn,
+        request: Request,
+        check_open: CheckOpen<'_>,
+        actions: &mut Vec<Action>,
+    ) -> Result<(), Error> {
+        let open = request.end.as_ref().and_then(|end| self.open_at(end.offset, request.physical));
+        let kept = open.and_then(|offset| self.table.get(offset)?.kept.as_deref());
+        if let (Some(end), Some(half)) = (&request.end, kept) {
+            check_end(turn, end, half, check_open)?;
+            let half = half.clone();
+            self.end(turn, (&request, end), &half, (open, None), actions);
+        } else {
+            actions.push(self.read_named(request));
+        }
+        Ok(())
+    }
+
+    fn open_at(&self, offset: QueueOffset, physical: PhysicalOffset) -> Option<QueueOffset> {
+        self.table.get(offset).filter(|half| half.physical == physical).map(|half| half.offset)
+    }
+
+    fn read_named(&self, request: Request) -> Action {
+        let open = request.end.as_ref().and_then(|end| self.table.get(end.offset));
+        let place =
+            Place { physical: request.physical, with_fate: open.is_none_or(|half| half.is_inherited && half.is_copy) };
+        self.read(Wanted::Named(request, place))
+    }
+
+    pub(super) fn park(&mut self, request: Request, actions: &mut Vec<Action>) {
+        if self.parked.len() < PARKED_MAX {
+            return self.parked.push(request);
+        }
+        let reason = "the broker still reads its open transactions, and will ask the producer group".to_owned();
+        actions.push(Action::Reply { to: request.to, response: Error::Busy { reason }.to_response() });
+    }
+
+    pub(super) fn release_parked(&mut self, turn: &Turn, actions: &mut Vec<Action>) {
+        for request in std::mem::take(&mut self.parked) {
+            actions.push(if self.duty == Duty::Leads {
+                self.read_named(request)
+            } else {
+                let error = Error::SlaveNotWritable { broker: turn.identity.name.clone() };
+                Action::Reply { to: request.to, response: error.to_response() }
+            });
+        }
+    }
+
+    pub(super) fn named_read(
+        &mut self,
+        turn: &Turn,
+        request: &Request,
+        stored: Result<Option<Box<Stored>>, String>,
+        check_open: CheckOpen<'_>,
+        actions: &mut Vec<Action>,
+    ) {
+        let outcome = match stored {
+            Ok(Some(stored)) => self.decide(turn, request, *stored, check_open, actions),
+            Ok(None) => {
+                Err(wrong(&format!("Find prepared transaction message failed, none is at {}", request.physical)))
+            }
+            Err(reason) => Err(Error::Read { reason }),
+        };
+        if let Err(error) = outcome {
+            tracing::debug!(broker = %turn.identity, at = %request.physical, %error, "word on a transaction refused");
+            actions.push(Action::Reply { to: request.to, response: error.to_response() });
+        }
+    }
+
+    fn decide(
+        &mut self,
+        turn: &Turn,
+        request: &Request,
+        stored: Stored,
+        check_open: CheckOpen<'_>,
+        actions: &mut Vec<Action>,
+    ) -> Result<(), Error> {
+        let Stored { offset, message, fingerprint, fate } = stored;
+        let named = (*message.topic == *topic_name::TRANSACTION_HALF).then_some(offset);
+        let open = self.open_at(offset, request.physical).or_else(|| Some(self.table.copy_of(fingerprint)?.offset));
+        let is_it =
+            |(other, of): &(QueueOffset, Option<Fingerprint>)| Some(*other) == named || *of == Some(fingerprint);
+        let is_committed = fate == Fate::Committed || open.is_none() && self.committed.iter().any(is_it);
+        let Some(end) = &request.end else {
+            if is_committed {
+                return Err(Error::TransactionClosed { why: "it is committed" });
+            }
+            let copy = self.forms.copy(turn, message, 0);
+            let step = Step::Copy { copy: copy.clone(), fingerprint, asks: false };
+            let ends = open.and_then(|offset| self.table.remove(offset));
+            self.write(turn, Some(copy), request.written(ends, step), actions);
+            return Ok(());
+        };
+        if named != Some(end.offset) {
+            return Err(wrong("The transaction state table offset wrong"));
+        }
+        check_end(turn, end, &message, check_open)?;
+        match (end.decision, is_committed, open) {
+            (Decision::Rollback, true, _) => return Err(Error::TransactionClosed { why: "it is committed" }),
+            (Decision::Commit, false, None) if fate != Fate::GivenUp => {
+                return Err(Error::TransactionClosed { why: "it has ended, or another broker has taken it over" });
+            }
+            // It is as the producer wants it, but perhaps not safe yet: the answer waits behind another operation.
+            (Decision::Commit, true, _) | (Decision::Rollback, false, None) => {
+                let operation = self.forms.operation(turn, &[offset]);
+                self.write(turn, Some(operation), request.written(None, Step::Mark), actions);
+            }
+            (_, false, _) => self.end(turn, (request, end), &message, (open, Some(fingerprint)), actions),
+        }
+        Ok(())
+    }
+
+    /// Ends a transaction that is `open` there, or was given up.
+    fn end(
+        &mut self,
+        turn: &Turn,
+        (request, end): (&Request, &End),
+        half: &NewMessage,
+        (open, fingerprint): (Option<QueueOffset>, Option<Fingerprint>),
+        actions: &mut Vec<Action>,
+    ) {
+        let ends = open.and_then(|offset| self.table.remove(offset));
+        let (message, step) = match end.decision {
+            Decision::Rollback => (None, Step::Rollback),
+            Decision::Commit => {
+                if self.committed.len() >= COMMITTED_MAX {
+                    self.committed.pop_front();
+                }
+                self.committed.push_back((end.offset, fingerprint));
+                let topic = ends
+                    .as_ref()
+                    .map_or_else(|| forms::property(half, key::REAL_TOPIC).into(), |open| Arc::clone(&open.topic));
+                let message = forms::committed(turn, half, Arc::clone(&topic), request.physical);
+                (Some(message), Step::Commit { topic, born: half.born, named: end.offset })
+            }
+        };
+        self.write(turn, message, request.written(ends, step), actions);
+    }
+}
+
+fn check_end(turn: &Turn, end: &End, half: &NewMessage, check_open: CheckOpen<'_>) -> Result<(), Error> {
+    if forms::property(half, key::PRODUCER_GROUP) != &*end.group {
+        return Err(wrong("The producer group wrong"));
+    }
+    // After a log has lost its end, another transaction may lie at the same place.
+    let id = forms::property(half, key::UNIQ_KEY);
+    if !end.ids[0].is_empty() && end.ids.iter().all(|said| **said != *id) {
+        return Err(wrong(&format!("The transaction id wrong, the half message there is {id}")));
+    }
+    let is_over =
+        |immunity: i64| turn.time.wall.since(half.born) > immunity.max(turn.config.transactions.timeout_millis);
+    if !end.answers_check && forms::immunity_millis(&half.properties).is_some_and(is_over) {
+        return Err(Error::TransactionClosed { why: "its immunity is over, the answer to a check decides" });
+    }
+    check_open(forms::property(half, key::REAL_TOPIC))
+}
+
+fn wrong(reason: &str) -> Error {
+    Error::Failed { reason: reason.to_owned() }
+}

@@ -1,0 +1,276 @@
+//! Transactions: a message is stored unseen, and becomes readable when its producer commits it.
+//!
+//! ```text
+//! send ---> half message --commit (ending.rs)----> the message in its topic    + operation
+//!             |     ^    --rollback-------------->                               operation
+//!   a round   |     |
+//!  (rounds.rs)+-----+ a copy, and the producer group is asked                  + operation
+//!             +-----> asked too often: TRANS_CHECK_MAX_TIME_TOPIC, until 323   + operation
+//!             '-----> at an acting slave: another master takes it over
+//! ```
+//!
+//! An operation says that a half message is done with. The records are Java's (`forms.rs`), and the log is the truth: whoever begins to
+//! lead reads it from the oldest half message that may be open (`replay.rs`). Two consumer offsets say where that is (`checkpoint.rs`).
+//!
+//! Invariants: a transaction has one open half message, whichever of its copies a producer names; what replaces a half message is written
+//! before its operation, in one append; a committed message counts as the operation; the offsets pass nothing whose end could still be lost.
+//! Must not know: topics, clients, who decides the role.
+
+mod checkpoint;
+mod counts;
+mod ending;
+mod forms;
+mod reads;
+mod replay;
+mod rounds;
+mod table;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use crate::broker::action::{Action, AfterAppend, RequestId};
+use crate::broker::error::Error;
+use crate::broker::turn::Turn;
+use crate::protocol::ids::{Millis, Moment, PhysicalOffset, QueueOffset};
+use crate::protocol::properties::key;
+use crate::store::{Append, Appended, NewMessage};
+
+use checkpoint::Checkpoints;
+pub use checkpoint::{GROUP, Positions};
+pub use counts::{Counts, FINISH_MILLIS_BOUNDS};
+pub use ending::{Decision, End, Request};
+use forms::{Fingerprint, Forms};
+pub use reads::Found;
+use replay::Replay;
+use rounds::Rounds;
+use table::{Half, Table};
+
+/// Transactions that may be open; more are refused.
+const OPEN_MAX: usize = 1_000_000;
+
+/// What a broker does about the transactions in its log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Duty {
+    /// Nothing: they are another one's.
+    #[default]
+    None,
+    /// It ends them, and asks producers.
+    Leads,
+    /// It acts for its master and cannot write: it hands them to another master.
+    Acts,
+}
+
+/// The open transactions of a broker.
+#[derive(Default)]
+pub struct Transactions {
+    duty: Duty,
+    /// Counts changes of the duty: what was read for an earlier one says nothing.
+    generation: u64,
+    /// Until the table has what was in the log when the duty began.
+    replay: Option<Replay>,
+    table: Table,
+    rounds: Rounds,
+    checkpoints: Checkpoints,
+    forms: Forms,
+    /// Requests that wait until the table is complete.
+    parked: Vec<Request>,
+    /// The latest commits, which the index may not have yet.
+    committed: VecDeque<(QueueOffset, Option<Fingerprint>)>,
+    /// Half messages whose copy is with the store.
+    copying: usize,
+}
+
+/// An append of this part.
+#[derive(Debug)]
+pub struct Written {
+    /// Who waits for it.
+    pub to: Option<RequestId>,
+    /// Whether somebody reads the answer, so that it must be safe.
+    pub is_awaited: bool,
+    /// The half message that it ends, out of the table meanwhile.
+    ends: Option<Half>,
+    step: Step,
+}
+
+#[derive(Debug)]
+enum Step {
+    Commit {
+        topic: Arc<str>,
+        born: Millis,
+        named: QueueOffset,
+    },
+    Rollback,
+    Copy {
+        copy: NewMessage,
+        fingerprint: Fingerprint,
+        asks: bool,
+    },
+    GiveUp,
+    /// Operations alone, for what has ended before.
+    Mark,
+}
+
+impl Written {
+    fn of_broker(ends: Option<Half>, step: Step) -> Written {
+        Written { to: None, is_awaited: false, ends, step }
+    }
+
+    /// The topic in which a message becomes readable.
+    #[must_use]
+    pub fn commits(&self) -> Option<&Arc<str>> {
+        if let Step::Commit { topic, .. } = &self.step { Some(topic) } else { None }
+    }
+
+    /// Whether a transaction is given up.
+    #[must_use]
+    pub fn gives_up(&self) -> bool {
+        matches!(self.step, Step::GiveUp)
+    }
+}
+
+/// A half message on its way into the log.
+#[derive(Debug)]
+pub struct Prepared {
+    topic: Arc<str>,
+    quiet_millis: i64,
+    kept: Option<Box<NewMessage>>,
+}
+
+impl Transactions {
+    /// Makes a half message of what a producer of `group` has sent.
+    ///
+    /// # Errors
+    /// When transactions are switched off, or too many are open.
+    pub fn prepare(&self, turn: &Turn, group: &str, message: &mut NewMessage) -> Result<Box<Prepared>, Error> {
+        if turn.config.requests.reject_transaction {
+            return Err(Error::TransactionRejected { broker: turn.config.addresses.client.to_string() });
+        }
+        if self.table.len() >= OPEN_MAX {
+            return Err(Error::Busy {
+                reason: format!("{OPEN_MAX} transactions are open, their producers must end them"),
+            });
+        }
+        let topic = Arc::clone(&message.topic);
+        self.forms.make_half(message, group)?;
+        let quiet_millis = quiet_millis(turn, forms::immunity_millis(&message.properties));
+        Ok(Box::new(Prepared { topic, quiet_millis, kept: self.table.copy_to_keep(message) }))
+    }
+
+    /// The half message is in the log.
+    pub fn prepared(&mut self, turn: &Turn, prepared: Prepared, appended: &Appended) {
+        // A duty that begins later in this turn finds it there.
+        if self.duty == Duty::Leads {
+            let half = self.new_half(prepared.topic, appended, turn.time.steady.plus(prepared.quiet_millis));
+            self.table.insert(Half { kept: prepared.kept, ..half });
+        }
+    }
+
+    fn new_half(&mut self, topic: Arc<str>, appended: &Appended, due: Moment) -> Half {
+        self.checkpoints.saw(appended.queue_offset);
+        let physical = appended.physical.first().copied().unwrap_or(PhysicalOffset(0));
+        Half::new(topic, (appended.queue_offset, physical), self.checkpoints.operations(), due)
+    }
+
+    /// Appends a message, if there is one, and behind it the operation of the half message that it ends.
+    fn write(&mut self, turn: &Turn, message: Option<NewMessage>, written: Written, actions: &mut Vec<Action>) {
+        let operation = written.ends.as_ref().map(|half| self.forms.operation(turn, &[half.offset]));
+        self.copying += usize::from(matches!(written.step, Step::Copy { .. }));
+        let messages = Append { messages: message.into_iter().chain(operation).collect() };
+        actions.push(Action::Append { messages, then: AfterAppend::Transaction(Box::new(written)) });
+    }
+
+    /// An append has ended; without a place it has failed, and its transaction is open as before.
+    pub fn written(&mut self, turn: &Turn, written: Written, appended: Option<&Appended>) {
+        self.copying -= usize::from(matches!(written.step, Step::Copy { .. }));
+        let Some(appended) = appended else {
+            if let Step::Commit { named, .. } = written.step {
+                self.committed.retain(|(offset, _)| *offset != named);
+            }
+            return written.ends.into_iter().for_each(|half| self.table.insert(half));
+        };
+        self.checkpoints.changed();
+        match (written.step, written.ends) {
+            (Step::Commit { topic, born, .. }, _) => self.table.counts.of(&topic).commit(turn.time.wall.since(born)),
+            (Step::Rollback, Some(half)) => self.table.counts.of(&half.topic).rollbacks += 1,
+            (Step::GiveUp, Some(half)) => self.table.counts.of(&half.topic).given_up += 1,
+            (Step::Copy { copy, fingerprint, asks }, ends) => {
+                let topic = ends.map_or_else(|| forms::property(&copy, key::REAL_TOPIC).into(), |half| half.topic);
+                let half = self.new_half(topic, appended, turn.time.steady);
+                self.table.insert(Half { fingerprint: Some(fingerprint), is_copy: true, ..half });
+                if asks {
+                    self.rounds.ask_when_shown(copy, appended);
+                }
+            }
+            (Step::Rollback | Step::GiveUp | Step::Mark, _) => {}
+        }
+    }
+
+    /// What time and a change of the duty bring. `saved` gives the offsets of [`GROUP`].
+    pub fn upkeep(&mut self, turn: &Turn, duty: Duty, saved: impl FnOnce() -> Positions, actions: &mut Vec<Action>) {
+        if duty != self.duty {
+            self.take_up(turn, duty);
+        }
+        if self.replay.is_some() {
+            self.go_on_replaying(turn, saved, actions);
+        }
+        if self.replay.is_none() {
+            self.release_parked(turn, actions);
+            self.go_round(turn, actions);
+        }
+    }
+
+    fn take_up(&mut self, turn: &Turn, duty: Duty) {
+        self.duty = duty;
+        self.generation += 1;
+        self.table.clear();
+        self.committed.clear();
+        self.rounds = Rounds::new(turn);
+        self.checkpoints = Checkpoints::default();
+        self.replay = match duty {
+            Duty::None => None,
+            Duty::Leads => Some(Replay::up_to(turn.view.log_range().1)),
+            Duty::Acts => Some(Replay::up_to(turn.view.dispatched())),
+        };
+    }
+
+    /// A read has ended. `check_open` refuses topics that cannot take a message now.
+    pub fn found(&mut self, turn: &Turn, found: Found, check_open: CheckOpen<'_>, actions: &mut Vec<Action>) {
+        let is_current = found.generation == self.generation;
+        match found.what {
+            reads::What::Named(request, _) if !is_current || !self.is_complete() => self.park(request, actions),
+            reads::What::Named(request, half) => self.named_read(turn, &request, half, check_open, actions),
+            _ if !is_current => {}
+            reads::What::Log(piece) => self.replayed(turn, piece, actions),
+            reads::What::Due(halves) => self.due_read(turn, halves, actions),
+        }
+    }
+
+    /// Whether what is not in the table is not open.
+    fn is_complete(&self) -> bool {
+        self.duty == Duty::Leads && self.replay.is_none() && self.copying == 0
+    }
+
+    /// When [`Transactions::upkeep`] has something to do.
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<Moment> {
+        if let Some(replay) = &self.replay {
+            return replay.next_deadline();
+        }
+        let round = self.rounds.next_deadline().filter(|_| !self.table.is_empty());
+        round.into_iter().chain(self.checkpoints.next_deadline()).min()
+    }
+
+    /// What has become of transactions, by topic; without a name, of all topics that have no counts of their own.
+    #[must_use]
+    pub fn counts(&self) -> Vec<(Option<Arc<str>>, Counts)> {
+        self.table.counts.all()
+    }
+}
+
+/// Refuses a topic whose deletion is not through.
+pub type CheckOpen<'a> = &'a dyn Fn(&str) -> Result<(), Error>;
+
+/// How long rounds leave a new half message alone. A longer immunity only keeps them from asking.
+fn quiet_millis(turn: &Turn, immunity: Option<i64>) -> i64 {
+    turn.config.transactions.timeout_millis.min(immunity.unwrap_or(i64::MAX))
+}

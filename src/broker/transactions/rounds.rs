@@ -1,0 +1,192 @@
+//! Every `transactionCheckInterval` each open half message is copied to the end of the log, and its producer group is asked (Java:
+//! `TransactionalMessageServiceImpl.check`). The copy carries the count of checks, and leaves nothing that is needed in old files.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use super::forms;
+use super::reads::{DueHalves, Fate, Place, Stored, Wanted};
+use super::{Duty, Step, Transactions, Written};
+use crate::broker::action::{Action, AfterEscape};
+use crate::broker::turn::Turn;
+use crate::protocol::command::Command;
+use crate::protocol::ids::{Moment, PhysicalOffset, QueueOffset};
+use crate::protocol::properties::key;
+use crate::store::{Appended, NewMessage};
+
+/// Half messages in one step of a round.
+const STEP_MAX: usize = 64;
+/// Between two steps: a Java producer drops checks when 2,000 wait.
+const STEP_MILLIS: i64 = 10;
+
+#[derive(Default)]
+pub(super) struct Rounds {
+    /// When the next round begins.
+    next: Moment,
+    running: Option<Round>,
+    /// Reads and escapes that are under way.
+    awaited: usize,
+    /// Copies about which a producer is asked when they can be read.
+    checks: VecDeque<(NewMessage, Appended)>,
+}
+
+#[derive(Clone, Copy)]
+struct Round {
+    /// It is about the half messages before.
+    end: PhysicalOffset,
+    /// The last one that it has looked at.
+    after: Option<QueueOffset>,
+    next_step: Moment,
+}
+
+impl Rounds {
+    /// The first round leaves producers time to find a broker that has just begun.
+    pub(super) fn new(turn: &Turn) -> Rounds {
+        Rounds { next: turn.time.steady.plus(turn.config.transactions.check_interval_millis), ..Rounds::default() }
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Moment> {
+        (self.awaited == 0 && self.checks.is_empty()).then(|| self.running.map_or(self.next, |round| round.next_step))
+    }
+
+    pub(super) fn ask_when_shown(&mut self, copy: NewMessage, appended: &Appended) {
+        self.checks.push_back((copy, appended.clone()));
+    }
+
+    fn finish(&mut self, turn: &Turn) {
+        self.running = None;
+        self.next = turn.time.steady.plus(turn.config.transactions.check_interval_millis);
+    }
+}
+
+impl Transactions {
+    pub(super) fn go_round(&mut self, turn: &Turn, actions: &mut Vec<Action>) {
+        if self.table.is_empty() {
+            return;
+        }
+        let now = turn.time.steady;
+        // The interval may have been shortened.
+        self.rounds.next = self.rounds.next.min(now.plus(turn.config.transactions.check_interval_millis));
+        if self.rounds.next_deadline().is_none_or(|due| now < due) {
+            return;
+        }
+        let round =
+            *self.rounds.running.get_or_insert(Round { end: turn.view.dispatched(), after: None, next_step: now });
+        let due =
+            self.table.after(round.after).take_while(|half| half.physical < round.end).filter(|half| half.due <= now);
+        // A commit may lie before where the log was read, if Java copied the half message after it; at a slave also behind.
+        let places: Vec<_> = due
+            .take(STEP_MAX)
+            .map(|half| {
+                let with_fate = half.is_inherited && (half.is_copy || self.duty == Duty::Acts);
+                (half.offset, Place { physical: half.physical, with_fate })
+            })
+            .collect();
+        if places.is_empty() {
+            return self.rounds.finish(turn);
+        }
+        self.rounds.awaited += 1;
+        actions.push(self.read(Wanted::Due(places)));
+    }
+
+    pub(super) fn due_read(&mut self, turn: &Turn, halves: Result<DueHalves, String>, actions: &mut Vec<Action>) {
+        self.rounds.awaited -= 1;
+        let halves = match halves {
+            Ok(halves) => halves,
+            Err(reason) => {
+                tracing::warn!(broker = %turn.identity, reason, "half messages not read, will be tried again");
+                return self.rounds.finish(turn);
+            }
+        };
+        if let Some(round) = &mut self.rounds.running {
+            round.after = halves.last().map(|(offset, _)| *offset);
+            round.next_step = turn.time.steady.plus(if halves.len() < STEP_MAX { 0 } else { STEP_MILLIS });
+        }
+        for (offset, stored) in halves {
+            if stored.is_none() && self.table.get(offset).is_some() {
+                tracing::error!(broker = %turn.identity, %offset, "the half message of an open transaction is gone");
+            }
+            match (self.duty, stored.filter(|stored| stored.fate != Fate::Committed)) {
+                (Duty::Acts, Some(stored)) => self.hand_over(turn, &stored, actions),
+                (Duty::Acts, None) => self.forget(offset),
+                (_, stored) => self.renew(turn, offset, stored, actions),
+            }
+        }
+    }
+
+    /// Copies a half message or gives it up; of one that is not `stored` only the operation is left to write.
+    fn renew(&mut self, turn: &Turn, offset: QueueOffset, stored: Option<Stored>, actions: &mut Vec<Action>) {
+        // It may have ended while it was read.
+        let ends @ Some(_) = self.table.remove(offset) else { return };
+        let Some(Stored { message, fingerprint, .. }) = stored else {
+            return self.write(turn, None, Written::of_broker(ends, Step::Mark), actions);
+        };
+        let checks: i32 = forms::property(&message, key::TRANSACTION_CHECK_TIMES).parse().unwrap_or(0);
+        let asks = !is_immune(turn, &message);
+        if asks && checks >= turn.config.transactions.checks_max {
+            let [topic, id, group] =
+                [key::REAL_TOPIC, key::UNIQ_KEY, key::PRODUCER_GROUP].map(|name| forms::property(&message, name));
+            tracing::warn!(broker = %turn.identity, topic, id, group, checks, "transaction given up, it is in TRANS_CHECK_MAX_TIME_TOPIC");
+            return self.write(
+                turn,
+                Some(forms::given_up(turn, message)),
+                Written::of_broker(ends, Step::GiveUp),
+                actions,
+            );
+        }
+        let copy = self.forms.copy(turn, message, checks + i32::from(asks));
+        self.write(turn, Some(copy.clone()), Written::of_broker(ends, Step::Copy { copy, fingerprint, asks }), actions);
+    }
+
+    /// The next question that may go out: the producer group, a number that picks one of its members, and the request.
+    pub fn next_check(&mut self, turn: &Turn) -> Option<(String, usize, Command)> {
+        loop {
+            let (copy, stored) = self.rounds.checks.pop_front_if(|(_, stored)| stored.end <= turn.view.dispatched())?;
+            if self.table.get(stored.queue_offset).is_some()
+                && let Some(command) = forms::check(turn, &copy, &stored)
+            {
+                // Each check of a transaction goes to the next member, for perhaps only one of them knows.
+                let checks: usize = forms::property(&copy, key::TRANSACTION_CHECK_TIMES).parse().unwrap_or(0);
+                let pick = usize::try_from(copy.born.0).unwrap_or(0).wrapping_add(checks);
+                return Some((forms::property(&copy, key::PRODUCER_GROUP).to_owned(), pick, command));
+            }
+        }
+    }
+
+    /// Another master stores it as a new transaction, and asks.
+    fn hand_over(&mut self, turn: &Turn, stored: &Stored, actions: &mut Vec<Action>) {
+        let Some(half) = self.table.get(stored.offset) else { return };
+        let message = Box::new(forms::as_sent(turn, &stored.message, Arc::clone(&half.topic)));
+        let then = AfterEscape::Half { generation: self.generation, offset: stored.offset };
+        self.rounds.awaited += 1;
+        actions.push(Action::Escape { queues: message.queue.0.saturating_add(1), message, then });
+    }
+
+    /// Another master has a half message, or it stays for the next round.
+    pub fn handed_over(&mut self, turn: &Turn, (generation, offset): (u64, QueueOffset), result: Result<(), String>) {
+        if generation != self.generation {
+            return;
+        }
+        self.rounds.awaited -= 1;
+        match result {
+            Ok(()) => self.forget(offset),
+            Err(reason) if self.rounds.running.is_some() => {
+                tracing::warn!(broker = %turn.identity, %offset, reason, "open transactions not handed over yet");
+                self.rounds.finish(turn);
+            }
+            Err(_) => {}
+        }
+    }
+
+    fn forget(&mut self, offset: QueueOffset) {
+        self.table.remove(offset);
+        self.checkpoints.changed();
+    }
+}
+
+/// Immunity counts from the producer's clock, which may be ahead, and lasts no longer than messages are kept.
+fn is_immune(turn: &Turn, half: &NewMessage) -> bool {
+    let age = turn.time.wall.since(half.born).saturating_abs();
+    let reserved = i64::try_from(turn.config.store.retention.file_reserved.as_millis()).unwrap_or(i64::MAX);
+    forms::immunity_millis(&half.properties).is_some_and(|immunity| age <= immunity.min(reserved))
+}

@@ -1,0 +1,26 @@
+//! When producers are asked about their transactions (Java: `BrokerConfig`).
+
+use crate::config::values::Values;
+
+/// Checks of transactions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Transactions {
+    /// `transactionTimeOut`.
+    pub timeout_millis: i64,
+    /// `transactionCheckInterval`.
+    pub check_interval_millis: i64,
+    /// `transactionCheckMax`.
+    pub checks_max: i32,
+}
+
+impl Transactions {
+    pub(super) fn from_values(values: &Values) -> Transactions {
+        let millis = |key| i64::try_from(values.duration(key).as_millis()).unwrap_or(i64::MAX);
+        Transactions {
+            timeout_millis: millis("transactionTimeOut"),
+            check_interval_millis: millis("transactionCheckInterval"),
+            checks_max: values.number("transactionCheckMax"),
+        }
+    }
+}

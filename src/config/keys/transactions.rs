@@ -1,0 +1,29 @@
+//! Keys of transactions (Java: `BrokerConfig`).
+
+use super::{Key, int, millis};
+
+const YEAR: i64 = 365 * 24 * 3_600_000;
+
+pub(super) const KEYS: &[Key] = &[
+    Key::new(
+        "transactionTimeOut",
+        millis(0, YEAR),
+        "6000",
+        "How long a transaction is open before its producer group may be asked about it.",
+    )
+    .reloadable(),
+    Key::new(
+        "transactionCheckInterval",
+        millis(1, YEAR),
+        "30000",
+        "How often producer groups are asked about open transactions.",
+    )
+    .reloadable(),
+    Key::new(
+        "transactionCheckMax",
+        int(0, i32::MAX as i64),
+        "15",
+        "Checks after which a transaction is given up and moved to TRANS_CHECK_MAX_TIME_TOPIC.",
+    )
+    .reloadable(),
+];
