@@ -41,6 +41,9 @@ pub mod dispatch;
 pub mod broker;
 
 #[doc(hidden)]
+pub mod controller;
+
+#[doc(hidden)]
 pub mod quorum;
 
 #[doc(hidden)]

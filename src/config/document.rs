@@ -9,7 +9,7 @@ const INTRODUCTION: &str = "\
 # Configuration
 
 `mqcontainer` reads `container.toml` (or the file behind `-c`). `mqcontainer check` validates it and shows what would
-run. A Java properties file behind `-c` is a container's, a broker's or a NameServer's, as its keys say.
+run. A Java properties file behind `-c` is a container's, a broker's, a NameServer's or a Controller's, as its keys say.
 This page is written by `mqcontainer check --keys`; a test keeps it equal to the table the program uses.
 
 - Keys have Java's names, defaults and units. Our own are in snake_case and stand in tables below: OWN_TABLES.
@@ -102,7 +102,7 @@ pub fn ignored_keys() -> String {
         push(&mut out, format_args!("| `{name}` | {remark} |\n"));
     }
     out.push_str(KNOWN_TO_JAVA);
-    for section in [Section::Container, Section::Namesrv, Section::Broker, Section::Proxy] {
+    for section in [Section::Container, Section::Namesrv, Section::Broker, Section::Proxy, Section::Controller] {
         push(&mut out, format_args!("\n### {}\n\n", heading(section)));
         push_names(&mut out, section);
     }
@@ -115,6 +115,7 @@ fn heading(section: Section) -> &'static str {
         Section::Http => "`[http]`",
         Section::Proxy => "`[proxy]` and `rmq-proxy.json`",
         Section::Namesrv => "`[namesrv]`",
+        Section::Controller => "`[controller]`",
         Section::Broker => "`[[broker]]`, `[defaults]` and `.conf` files",
     }
 }

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::checked::{Broker, Config, Container, ContainerPorts, Http, Namesrv};
+use super::controller;
 use super::error::{Error, Errors, Place, Warnings};
 use super::keys::{Kind, Section};
 use super::naming::{Named, Naming};
@@ -44,6 +45,7 @@ impl Config {
             document.map_err(|error| findings.errors.push(error)).ok()
         };
         let start = Place { file, line: 1 };
+        let document = document.map(controller::split_from_namesrv);
         let config = document.and_then(|document| build(&start, &document, outside, &mut findings));
         let config = findings.errors.or(config)?;
         Ok((config, findings.warnings))
@@ -95,6 +97,7 @@ pub(super) fn by_owner(table: RawTable) -> Result<Document, Error> {
     let place = table.place.clone();
     Ok(match owner(&table)? {
         Section::Namesrv => Document { namesrv: Some(table), ..Document::default() },
+        Section::Controller => Document { controller: Some(table), ..Document::default() },
         Section::Broker => {
             // A broker that has a process to itself says where that listens.
             let is_of_process = |entry: &RawEntry| entry.key == "bindAddress";
@@ -134,8 +137,10 @@ fn build(start: &Place, document: &Document, outside: &Outside, findings: &mut F
         let value = namesrv_addrs(namesrv.as_ref(), &brokers, outside, &mut findings.errors)?;
         container.entries.insert("namesrvAddr", Entry { value, place: None });
     }
+    let controller =
+        document.controller.as_ref().and_then(|table| controller::build(table, &container, outside, findings));
     let mut container = Container::from_values(container);
-    if document.single.is_some() || document.namesrv.as_ref().is_some_and(is_own_file) {
+    if document.single.is_some() || document.namesrv.iter().chain(&document.controller).any(is_own_file) {
         container.ports = ContainerPorts { main: 0, fast: 0 };
     }
     warn_other_name_servers(&container, &brokers, &mut findings.warnings);
@@ -145,7 +150,7 @@ fn build(start: &Place, document: &Document, outside: &Outside, findings: &mut F
         container.ports = ContainerPorts { main: 0, fast: 0 };
     }
     let current_dir = outside.current_dir.clone();
-    let config = Config { container, http, namesrv, proxy, brokers, naming, defaults, current_dir };
+    let config = Config { container, http, namesrv, controller, proxy, brokers, naming, defaults, current_dir };
     check_process_ports(&config, &mut findings.errors);
     warn_unreachable(&config.container, &config.brokers, &mut findings.warnings);
     for (index, broker) in config.brokers.iter().enumerate() {
@@ -155,7 +160,7 @@ fn build(start: &Place, document: &Document, outside: &Outside, findings: &mut F
     let names_brokers = !document.brokers.is_empty()
         || document.single.is_some()
         || !config.container.values.list("brokerConfigPaths").is_empty();
-    if !names_brokers && document.proxy.is_none() && config.namesrv.is_none() {
+    if !names_brokers && document.proxy.is_none() && config.namesrv.is_none() && document.controller.is_none() {
         let file = start.file.display().to_string();
         let is_javas = document.container.as_ref().is_some_and(is_own_file);
         let missing = if is_javas {

@@ -16,6 +16,7 @@
 //! Must not know: who uses an option.
 
 mod checked;
+mod controller;
 mod document;
 mod error;
 pub mod keys;
@@ -36,9 +37,9 @@ mod update;
 mod values;
 
 pub use checked::{
-    Addresses, Broker, BrokerLimits, Config, Container, ContainerLimits, ContainerPorts, DelayLevels, Dledger, Flush,
-    FlushDiskType, Group, Http, KeyIndex, LogFile, Namesrv, Peer, Ports, Proxy, Registration, Replication, Requests,
-    Retention, Role, STORE_FILES, StoreOptions, Timers, Topics, Transactions, Transfer,
+    Addresses, Broker, BrokerLimits, Config, Container, ContainerLimits, ContainerPorts, Controller, DelayLevels,
+    Dledger, Flush, FlushDiskType, Group, Http, KeyIndex, LogFile, Namesrv, Peer, Ports, Proxy, Registration,
+    Replication, Requests, Retention, Role, STORE_FILES, StoreOptions, Timers, Topics, Transactions, Transfer,
 };
 pub use document::{document, ignored_keys};
 pub use error::{Error, Errors, PathCollision, Place, Warning, Warnings};

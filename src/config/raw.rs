@@ -78,6 +78,8 @@ pub struct Document {
     pub proxy: Option<RawTable>,
     /// `[namesrv]`.
     pub namesrv: Option<RawTable>,
+    /// `[controller]`.
+    pub controller: Option<RawTable>,
     /// `[defaults]`.
     pub defaults: Option<RawTable>,
     /// `[[broker]]` in their order.
@@ -86,7 +88,7 @@ pub struct Document {
     pub single: Option<RawTable>,
 }
 
-const TABLES: [&str; 6] = ["container", "http", "namesrv", "defaults", "broker", "proxy"];
+const TABLES: [&str; 7] = ["container", "http", "namesrv", "defaults", "broker", "proxy", "controller"];
 
 /// Splits a TOML text into its tables; none when it is not TOML. Problems go to `errors`.
 pub fn read_toml(file: &Arc<Path>, content: &[u8], errors: &mut Errors) -> Option<Document> {
@@ -113,6 +115,7 @@ pub fn read_toml(file: &Arc<Path>, content: &[u8], errors: &mut Errors) -> Optio
             "http" => &mut document.http,
             "proxy" => &mut document.proxy,
             "namesrv" => &mut document.namesrv,
+            "controller" => &mut document.controller,
             "defaults" => &mut document.defaults,
             "broker" => {
                 document.brokers = lines.brokers(name, value, errors);

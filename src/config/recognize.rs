@@ -22,13 +22,24 @@ pub fn owner(table: &RawTable) -> Result<Section, Error> {
         section.knows(name) && KINDS.into_iter().all(|other| other == section || !other.knows(name))
     };
     let speaks_for = |section: &Section| table.entries.iter().any(|entry| is_alone(*section, &entry.key));
+    // A NameServer's file may have a Controller's keys, and a Controller's has some that a NameServer or a broker has too.
+    let is_controllers = |name: &str| Section::Controller.knows(name);
+    let names = || table.entries.iter().map(|entry| entry.key.as_str());
+    if names().any(|name| is_controllers(name) && !KINDS.iter().any(|kind| kind.knows(name))) {
+        let has_own = |kind: &Section| names().any(|name| is_alone(*kind, name) && !is_controllers(name));
+        match KINDS.into_iter().filter(has_own).collect::<Vec<_>>().as_slice() {
+            [] => return Ok(Section::Controller),
+            [kind] => return Ok(*kind),
+            _ => {}
+        }
+    }
     match KINDS.into_iter().filter(speaks_for).collect::<Vec<_>>().as_slice() {
         [section] => Ok(*section),
         others => {
             let names = if others.is_empty() { KINDS.as_slice() } else { others };
             let mut kinds = names.iter().map(|section| kind(*section)).collect::<Vec<_>>().join(", or ");
             if others.is_empty() {
-                kinds += "; a Controller does not run here yet";
+                kinds = format!("{kinds}, or {}", kind(Section::Controller));
             }
             Err(Error::Ambiguous { file: table.place.file.display().to_string(), kinds })
         }
@@ -41,6 +52,7 @@ fn kind(section: Section) -> &'static str {
         Section::Container => "of a container, which names its brokers in brokerConfigPaths",
         Section::Namesrv => "of a NameServer, which has kvConfigPath",
         Section::Proxy => "of a Proxy, which is JSON",
+        Section::Controller => "of a Controller, which has controllerDLegerPeers",
         Section::Broker | Section::Http => "of a broker, which has brokerName",
     }
 }

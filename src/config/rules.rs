@@ -299,6 +299,10 @@ fn process_ports(config: &Config) -> Vec<PortClaim> {
         let place = namesrv.values.place("listenPort");
         ports.push(claim(namesrv.bind, namesrv.port, "listenPort of [namesrv]", place));
     }
+    if let Some(controller) = &config.controller {
+        let place = controller.values.place("controllerDLegerPeers");
+        ports.push(claim(controller.bind, controller.port(), "the Controller's port in controllerDLegerPeers", place));
+    }
     if let Some(http) = &config.http {
         let place = http.values.place("listen");
         let (ip, port) = (http.listen.ip(), http.listen.port());

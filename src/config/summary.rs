@@ -16,6 +16,9 @@ pub fn summary(config: &Config) -> String {
     if let Some(namesrv) = &config.namesrv {
         line(&mut out, "namesrv", &format!("{}:{}", namesrv.bind, namesrv.port));
     }
+    if let Some(controller) = &config.controller {
+        line(&mut out, "controller", &format!("{}:{}, {}", controller.bind, controller.port(), controller.title()));
+    }
     if let Some(http) = &config.http {
         line(&mut out, "http", &http.listen.to_string());
     }

@@ -7,7 +7,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::checked::{Broker, Container, Namesrv};
+use super::checked::{Broker, Container, Controller, Namesrv};
 use super::error::{Error, Errors};
 use super::properties::{read_properties, with_value};
 use super::raw::RawEntry;
@@ -58,6 +58,17 @@ impl Container {
     pub fn update(&self, text: &str) -> Result<(Container, Vec<Change>), Errors> {
         let (values, changes) = update(&self.values, text, None)?;
         Ok((Container::from_values(values), changes))
+    }
+}
+
+impl Controller {
+    /// The Controller with the properties of `text` changed, and what really changed.
+    ///
+    /// # Errors
+    /// Everything wrong with the request; then nothing changes.
+    pub fn update(&self, text: &str) -> Result<(Controller, Vec<Change>), Errors> {
+        let (values, changes) = update(&self.values, text, None)?;
+        Ok((Controller::from_values(values), changes))
     }
 }
 

@@ -56,6 +56,8 @@ impl Configuration {
 pub struct Addresses {
     /// The NameServer inside.
     pub name_server: Option<SocketAddr>,
+    /// The Controller inside.
+    pub controller: Option<SocketAddr>,
     /// `/metrics`, `/readyz`, `/livez` and `/brokers`.
     pub http: Option<SocketAddr>,
     /// The container's own port, where brokers are added and removed.
@@ -120,6 +122,7 @@ impl Container {
     pub fn addresses(&self) -> Addresses {
         Addresses {
             name_server: self.namesrv.as_ref().map(|NameServer { port, .. }| port.address()),
+            controller: self.controller.as_ref().map(|(_, port)| port.address()),
             http: self.http_address(),
             grpc: self.proxy.as_ref().map(crate::proxy::Proxy::grpc_address),
             container: self.ports.as_ref().map(|[main, _]| main.address()),

@@ -35,6 +35,9 @@ pub enum StartError {
     /// Not one broker started.
     #[error("none of the {0} brokers started")]
     NoBroker(usize),
+    /// The Controller inside.
+    #[error("the Controller did not start: {0}")]
+    Controller(#[from] crate::controller::OpenError),
 }
 
 /// Why a broker may not have the folder of its configuration.

@@ -12,7 +12,7 @@
 //! Start, in this order, each step undone when a later one fails:
 //!
 //! 1. the runtime and the pool (`process`), sized once from the configuration;
-//! 2. the NameServer inside and its port, so that brokers find it;
+//! 2. the NameServer and the Controller inside with their ports, so that brokers find them;
 //! 3. the HTTP endpoint, so that recovery can be watched;
 //! 4. the container's own ports, and the Proxy's;
 //! 5. all brokers at once, each: ports, store, reception, registration.
@@ -21,7 +21,7 @@
 //!
 //! 1. the container's own ports close, nothing is added any more; the Proxy answers the calls that it has and closes;
 //! 2. all brokers at once, each: unregistered, no more requests read, answers in flight, flushed, persisted, lock given back;
-//! 3. the NameServer inside, its port first;
+//! 3. the Controller inside, which masters needed to hand over; the NameServer inside, its port first;
 //! 4. the streams between members of DLedger groups, the registrar, the HTTP endpoint, every task that is left.
 //!
 //! Invariants: one way in for every role; the number of threads does not depend on the number of brokers; what happens to one
@@ -29,6 +29,7 @@
 //! Must not know: what a broker does with a request, how messages are stored.
 
 mod announce;
+mod controller;
 mod descriptors;
 mod embedding;
 mod error;
@@ -71,6 +72,7 @@ use crate::remoting::{Client, Limits, Service, Transport};
 use crate::cluster::masters::Masters;
 use crate::cluster::members::Members;
 use crate::cluster::registration::Registrar;
+use controller::Controller;
 use requests::Requests;
 use scrape::Scrape;
 use shared::Shared;
@@ -100,6 +102,7 @@ pub struct Container {
     registrar: Registrar,
     members: Members,
     namesrv: Option<NameServer>,
+    controller: Option<(Controller, Opened)>,
     http: Option<http::Server>,
     proxy: Option<Proxy>,
     /// None when the process was started with the file of a broker or a NameServer.
@@ -159,6 +162,12 @@ impl Container {
             proxy.stop().await;
         }
         let mut unsaved = self.supervisor.stop_all().await;
+        if let Some((Controller { handle, .. }, port)) = self.controller {
+            if tokio::time::timeout(TASKS_PATIENCE, handle.stop()).await.is_err() {
+                tracing::warn!("the Controller's disk or one of its connections does not answer");
+            }
+            port.close().await;
+        }
         if let Some(NameServer { handle, port }) = self.namesrv {
             port.close().await;
             if tokio::time::timeout(TASKS_PATIENCE, handle.stop()).await.is_err() {
@@ -181,6 +190,10 @@ async fn start(config: Config, outside: Outside, env: &Env) -> Result<Container,
     let config = Arc::new(config);
 
     let namesrv = start_namesrv(&config, env, &transport, &dispatch).await?;
+    let controller = match &config.controller {
+        Some(options) => Some(Controller::start(options, env, &dispatch).await?),
+        None => None,
+    };
     let registrar = Registrar::start(&config.container.namesrv_addrs, env, &transport);
     let shared = Arc::new(Shared {
         env: env.clone(),
@@ -221,9 +234,10 @@ async fn start(config: Config, outside: Outside, env: &Env) -> Result<Container,
     // Only now: a page without brokers would say that all are ready.
     let scrape = Scrape::new(supervisor.clone(), registrar.clone(), (dispatch.clone(), members.clone()), env, &config);
     let scrape = scrape.with_proxy(proxy.as_ref().map(Proxy::figures));
+    let scrape = scrape.with_controller(controller.as_ref().map(|(controller, _)| controller.clone()));
     let pages = pages::Pages::new(supervisor.clone(), registrar.clone(), env, scrape);
     let http = http.map(|bound| bound.serve(Arc::new(pages), &env.tasks));
-    Ok(Container { supervisor, registrar, members, namesrv, http, proxy, ports, tasks: env.tasks.clone() })
+    Ok(Container { supervisor, registrar, members, namesrv, controller, http, proxy, ports, tasks: env.tasks.clone() })
 }
 
 async fn start_namesrv(

@@ -47,12 +47,17 @@ impl Pages {
             }
         }
         let now = self.env.clock.monotonic();
-        let all_serve = brokers.iter().all(|broker| broker.is_ready(now));
+        let mut all_serve = brokers.iter().all(|broker| broker.is_ready(now));
         let mut body = String::new();
         for broker in &brokers {
             let detail = broker.detail(now);
             let separator = if detail.is_empty() { "" } else { ": " };
             write_line(&mut body, &format!("{} {}{separator}{detail}", broker.title(), broker.state.word()));
+        }
+        if let Some(controller) = &self.scrape.controller {
+            let (is_ready, line) = controller.readiness();
+            all_serve &= is_ready || wanted.is_some();
+            write_line(&mut body, &line);
         }
         for server in self.registrar.status() {
             write_line(&mut body, &format!("NameServer {} {}", server.address, name_server(&server)));
@@ -76,7 +81,11 @@ impl Pages {
                 broker_json(broker, &broker.detail(now), &registered)
             })
             .collect();
-        Page { status: 200, content_type: Page::JSON, body: format!("{:#}\n", json!({ "brokers": brokers })).into() }
+        let mut page = json!({ "brokers": brokers });
+        if let Some(controller) = &self.scrape.controller {
+            page["controller"] = controller.json();
+        }
+        Page { status: 200, content_type: Page::JSON, body: format!("{page:#}\n").into() }
     }
 }
 

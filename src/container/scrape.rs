@@ -15,6 +15,7 @@ use crate::proxy;
 use crate::raft::Role;
 use crate::remoting::{CloseReason, Counters};
 
+use super::controller::{self, Controller};
 use super::figures;
 use super::status::{BrokerStatus, Serving, State, role_word};
 use super::supervisor::Supervisor;
@@ -30,6 +31,7 @@ pub(super) struct Scrape {
     env: Env,
     config: Arc<Config>,
     proxy: Option<proxy::Figures>,
+    pub(super) controller: Option<Controller>,
 }
 
 impl Scrape {
@@ -40,11 +42,24 @@ impl Scrape {
         env: &Env,
         config: &Arc<Config>,
     ) -> Scrape {
-        Scrape { supervisor, registrar, dispatch, members, env: env.clone(), config: Arc::clone(config), proxy: None }
+        Scrape {
+            supervisor,
+            registrar,
+            dispatch,
+            members,
+            env: env.clone(),
+            config: Arc::clone(config),
+            proxy: None,
+            controller: None,
+        }
     }
 
     pub(super) fn with_proxy(self, proxy: Option<proxy::Figures>) -> Scrape {
         Scrape { proxy, ..self }
+    }
+
+    pub(super) fn with_controller(self, controller: Option<Controller>) -> Scrape {
+        Scrape { controller, ..self }
     }
 
     /// The page, as of now.
@@ -74,6 +89,7 @@ impl Scrape {
                 }
             }));
         }
+        sources.extend(self.controller.as_ref().map(Controller::source));
         sources.push(self.own_ports());
         sources.push(self.process(left_out));
         sources.extend(self.proxy.as_ref().map(|proxy| proxy.source(!self.config.brokers.is_empty())));
@@ -110,6 +126,7 @@ impl Scrape {
             let node_type = match &*port.owner {
                 super::OWNER => "container",
                 super::NAMESRV_OWNER => "namesrv",
+                controller::OWNER => "controller",
                 _ => continue,
             };
             let fast = port.address.port() == self.config.container.ports.fast;

@@ -41,6 +41,9 @@ pub(super) fn text(
     if let Some(namesrv) = &config.namesrv {
         line(format!("NameServer  {}", SocketAddr::new(namesrv.bind, namesrv.port)));
     }
+    if let Some(controller) = &config.controller {
+        line(format!("Controller  {}, {}", SocketAddr::new(controller.bind, controller.port()), controller.title()));
+    }
     if let Some(http) = http {
         line(format!("http        http://{http}/metrics /readyz /brokers"));
     }

@@ -33,6 +33,8 @@ pub mod own {
     pub const WATCH_TABLES: i32 = 990_101;
     /// A copy whose log is about to begin late asks where the queues end (body/queue_ends.rs).
     pub const QUEUE_ENDS: i32 = 990_102;
+    /// One Controller speaks to another (controller/peer.rs).
+    pub const CONTROLLER_PEER: i32 = 990_201;
 }
 
 codes! {

@@ -17,6 +17,8 @@ pub enum Port {
     NameServer,
     /// One of the container's own two.
     Container,
+    /// The Controller's.
+    Controller,
 }
 
 /// What a request competes with. Each lane has its own limits, so sends never starve heartbeats or administration, and
@@ -107,7 +109,7 @@ impl Default for Terms {
 
 impl Port {
     /// All ports.
-    pub const ALL: [Port; 3] = [Port::Broker, Port::NameServer, Port::Container];
+    pub const ALL: [Port; 4] = [Port::Broker, Port::NameServer, Port::Container, Port::Controller];
 
     /// On what terms a request is served at this port; `None` when it is not.
     #[must_use]
@@ -116,6 +118,7 @@ impl Port {
             Port::Broker => broker(code),
             Port::NameServer => name_server(code),
             Port::Container => container(code),
+            Port::Controller => controller(code),
         }
     }
 }
@@ -265,6 +268,27 @@ table! {
     }
 }
 
+table! {
+    /// Java: `ControllerRequestProcessor`.
+    controller {
+        BROKER_HEARTBEAT;
+        CONTROLLER_GET_NEXT_BROKER_ID;
+        CONTROLLER_APPLY_BROKER_ID;
+        CONTROLLER_REGISTER_BROKER;
+        CONTROLLER_ALTER_SYNC_STATE_SET;
+        CONTROLLER_ELECT_MASTER;
+        CONTROLLER_GET_REPLICA_INFO;
+        CONTROLLER_GET_METADATA_INFO;
+        CONTROLLER_GET_SYNC_STATE_DATA;
+        CLEAN_BROKER_DATA;
+        UPDATE_CONTROLLER_CONFIG;
+        GET_CONTROLLER_CONFIG;
+
+        // In a lane of its own: requests that wait for a commit must not keep it from coming.
+        own::CONTROLLER_PEER | Send | Nothing;
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -322,20 +346,7 @@ mod tests {
             TRIGGER_LITE_DISPATCH,
         ],
         // The Controller.
-        &[
-            CONTROLLER_ALTER_SYNC_STATE_SET,
-            CONTROLLER_ELECT_MASTER,
-            CONTROLLER_REGISTER_BROKER,
-            CONTROLLER_GET_REPLICA_INFO,
-            CONTROLLER_GET_METADATA_INFO,
-            CONTROLLER_GET_SYNC_STATE_DATA,
-            CONTROLLER_GET_NEXT_BROKER_ID,
-            CONTROLLER_APPLY_BROKER_ID,
-            NOTIFY_BROKER_ROLE_CHANGED,
-            UPDATE_CONTROLLER_CONFIG,
-            GET_CONTROLLER_CONFIG,
-            CLEAN_BROKER_DATA,
-        ],
+        &[NOTIFY_BROKER_ROLE_CHANGED],
         // Access.
         &[
             AUTH_CREATE_USER,

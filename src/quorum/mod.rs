@@ -4,7 +4,7 @@
 //! ReplicatedLog = epochs (who wrote which part) + progress (what followers have) + member (Raft, when a group decides who leads)
 //!
 //! raft::Action --.
-//! time, disk ----+--> Member --> Effect --> whoever owns the log: a broker, later a Controller
+//! time, disk ----+--> Member --> Effect --> whoever owns the log: a broker or a Controller
 //!                       ^------- led, marked, heard: what became of it
 //!
 //! elected: Elected --every entry is known--> led --epoch on disk--> Mark --marker in the log--> marked --> Leads

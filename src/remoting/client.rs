@@ -171,6 +171,12 @@ impl Client {
         }
     }
 
+    /// Like [`Client::close`], and the next call tries at once, however often it has failed: for callers that pace themselves.
+    pub fn forget(&self, address: &str, reason: &'static str) {
+        self.close(address, reason);
+        self.shared.peers.lock().unwrap_or_else(PoisonError::into_inner).remove(address);
+    }
+
     fn connected(&self, address: &str) -> Option<Connection> {
         let peer = self.shared.peers.lock().unwrap_or_else(PoisonError::into_inner).get(address).cloned()?;
         peer.connected()

@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::dledger::{Peer, member};
 use crate::config::values::Values;
 
 /// Options of the container (Java: `BrokerContainerConfig`, `NettyServerConfig`).
@@ -119,6 +120,86 @@ pub struct Http {
 impl Http {
     pub(in crate::config) fn from_values(values: Values) -> Http {
         Http { listen: values.endpoint("listen"), values }
+    }
+}
+
+/// `[controller]`: the Controller inside (Java: `ControllerConfig`).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Controller {
+    /// `controllerDLegerGroup`.
+    pub group: String,
+    /// `controllerDLegerSelfId` without its letter.
+    pub me: u32,
+    /// `controllerDLegerPeers`, this one among them.
+    pub peers: Vec<Peer>,
+    /// `bindAddress`, the container's unless given.
+    pub bind: IpAddr,
+    /// `controllerStorePath`.
+    pub store: PathBuf,
+    /// `enableElectUncleanMaster`.
+    pub elects_unclean: bool,
+    /// `notifyBrokerRoleChanged`.
+    pub notifies: bool,
+    /// `controllerHeartBeatTimeoutMills`, of brokers that do not say theirs.
+    pub heartbeat_timeout: Duration,
+    /// `scanNotActiveBrokerInterval`.
+    pub scan_interval: Duration,
+    pub(in crate::config) values: Values,
+}
+
+impl Controller {
+    pub(in crate::config) fn from_values(values: Values) -> Controller {
+        Controller {
+            group: values.text("controllerDLegerGroup").to_owned(),
+            me: member(values.text("controllerDLegerSelfId")).unwrap_or_default(),
+            peers: values.list("controllerDLegerPeers").iter().filter_map(|text| Peer::parse(text)).collect(),
+            bind: values.ip("bindAddress"),
+            store: values.path("controllerStorePath"),
+            elects_unclean: values.bool("enableElectUncleanMaster"),
+            notifies: values.bool("notifyBrokerRoleChanged"),
+            heartbeat_timeout: values.duration("controllerHeartBeatTimeoutMills"),
+            scan_interval: values.duration("scanNotActiveBrokerInterval"),
+            values,
+        }
+    }
+
+    /// Every implemented key with its effective value, as GET_CONTROLLER_CONFIG (1010) shows it.
+    #[must_use]
+    pub fn effective(&self) -> BTreeMap<String, String> {
+        self.values.effective()
+    }
+
+    /// The id of a member as it is written, such as `n0`; empty for a stranger.
+    #[must_use]
+    pub fn id_of(&self, number: u32) -> String {
+        let peers = self.values.list("controllerDLegerPeers");
+        let mut ids = peers.iter().filter_map(|peer| peer.split('-').next());
+        ids.find(|id| member(id) == Some(number)).unwrap_or_default().to_owned()
+    }
+
+    /// The address of a member; empty for a stranger.
+    #[must_use]
+    pub fn address_of(&self, number: u32) -> &str {
+        self.peers.iter().find(|peer| peer.member == number).map_or("", |peer| &peer.address)
+    }
+
+    /// Where this one listens.
+    #[must_use]
+    pub fn port(&self) -> u16 {
+        self.peers.iter().find(|peer| peer.member == self.me).map_or(0, Peer::port)
+    }
+
+    /// Such as `n0 of group1`.
+    #[must_use]
+    pub fn title(&self) -> String {
+        format!("{} of {}", self.id_of(self.me), self.group)
+    }
+
+    /// Its file. Java's stock files give all Controllers of a machine one `controllerStorePath`.
+    #[must_use]
+    pub fn file(&self) -> PathBuf {
+        self.store.join(format!("controller-n{}/state", self.me))
     }
 }
 

@@ -19,7 +19,7 @@ use super::raw::RawEntry;
 pub use broker::{
     Addresses, Broker, BrokerLimits, DelayLevels, Ports, Registration, Requests, Role, STORE_FILES, Topics,
 };
-pub use container::{Container, ContainerLimits, ContainerPorts, Http, LogFile, Namesrv, Proxy};
+pub use container::{Container, ContainerLimits, ContainerPorts, Controller, Http, LogFile, Namesrv, Proxy};
 pub use dledger::{Dledger, Peer, member};
 pub use group::Group;
 pub use replication::Replication;
@@ -38,6 +38,8 @@ pub struct Config {
     pub namesrv: Option<Namesrv>,
     /// `[proxy]`; none when there is no such table.
     pub proxy: Option<Proxy>,
+    /// `[controller]`; none without such a table and without `enableControllerInNamesrv`.
+    pub controller: Option<Controller>,
     /// `[[broker]]` in the order of the file, then `brokerConfigPaths`.
     pub brokers: Vec<Broker>,
     /// Where the brokers are named, for those who change that.

@@ -150,6 +150,12 @@ pub(super) const NAMESRV: &[Key] = &[
         "true",
         "Answer registrations with the configuration of ordered topics.",
     ),
+    Key::new(
+        "enableControllerInNamesrv",
+        Kind::Bool,
+        "false",
+        "Start a Controller too; its keys may stand in this table or file.",
+    ),
     Key::new("orderMessageEnable", Kind::Bool, "false", "Put the configuration of ordered topics into routes."),
     Key::new(
         "deleteTopicWithBrokerRegistration",

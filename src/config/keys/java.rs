@@ -58,6 +58,7 @@ pub(super) fn names(section: Section) -> impl Iterator<Item = &'static str> {
         Section::Container => &[CONTAINER_CONFIG, NETTY_SERVER_CONFIG, NETTY_CLIENT_CONFIG],
         Section::Http => &[],
         Section::Proxy => &[super::proxy::JAVA, AUTH_CONFIG],
+        Section::Controller => &[super::controller::KNOWN_TO_JAVA, NETTY_SERVER_CONFIG, NETTY_CLIENT_CONFIG],
         Section::Namesrv => &[NAMESRV_CONFIG, NETTY_SERVER_CONFIG, NETTY_CLIENT_CONFIG],
         Section::Broker => &[
             BROKER_CONFIG,

@@ -2,6 +2,7 @@
 
 mod broker;
 mod container;
+mod controller;
 mod dledger;
 mod group;
 mod java;
@@ -26,12 +27,14 @@ pub enum Section {
     Broker,
     /// `[proxy]` and `rmq-proxy.json`.
     Proxy,
+    /// `[controller]`.
+    Controller,
 }
 
 impl Section {
     /// All, in the order of `container.toml`.
-    pub const ALL: [Section; 5] =
-        [Section::Container, Section::Http, Section::Namesrv, Section::Broker, Section::Proxy];
+    pub const ALL: [Section; 6] =
+        [Section::Container, Section::Http, Section::Namesrv, Section::Broker, Section::Proxy, Section::Controller];
 
     /// As it is written in messages.
     #[must_use]
@@ -40,6 +43,7 @@ impl Section {
             Section::Container => "[container]",
             Section::Http => "[http]",
             Section::Namesrv => "[namesrv]",
+            Section::Controller => "[controller]",
             Section::Broker => "[[broker]]",
             Section::Proxy => "[proxy]",
         }
@@ -52,6 +56,7 @@ impl Section {
             Section::Http => &[container::HTTP],
             Section::Proxy => &[proxy::KEYS],
             Section::Namesrv => &[container::NAMESRV],
+            Section::Controller => &[controller::KEYS],
             Section::Broker => &[
                 broker::KEYS,
                 store::KEYS,

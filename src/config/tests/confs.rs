@@ -49,7 +49,7 @@ fn a_file_is_what_its_keys_say() {
         ("of a container, which names its brokers in brokerConfigPaths", "of a broker, which has brokerName");
     check(b"brokerConfigPaths=\n", &["x.conf: nothing to run: name the file of a broker in brokerConfigPaths"]);
     let all = format!(
-        "x.conf: its keys do not say what it configures; it could be the file {container}, or {broker}, or of a NameServer, which has kvConfigPath; a Controller does not run here yet"
+        "x.conf: its keys do not say what it configures; it could be the file {container}, or {broker}, or of a NameServer, which has kvConfigPath, or of a Controller, which has controllerDLegerPeers"
     );
     check(b"listenPort=9876\n", &[all.as_str()]);
     let two = format!("x.conf: its keys do not say what it configures; it could be the file {container}, or {broker}");

@@ -46,6 +46,8 @@ pub enum TaskKind {
     Members,
     /// Owns the embedded NameServer. Cancel: persists and ends.
     NameServer,
+    /// The Controller, its calls and its writes.
+    Controller,
     /// Registers brokers at NameServers. Cancel: unregisters and ends. Error: logged, tried again.
     Registration,
     /// Starts, watches and restarts one broker. Cancel: stops it in order.

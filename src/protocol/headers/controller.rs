@@ -1,7 +1,7 @@
 //! Requests to a Controller (1001 to 1013), and its notice to brokers (1008). Heartbeats (904) have the header of `namesrv.rs`.
 
 use super::header;
-use crate::protocol::ids::BrokerId;
+use crate::protocol::ids::{BrokerId, PhysicalOffset};
 
 header! {
     /// A master asks for another SyncStateSet (1001); the body is that set, with the epoch of the one that it replaces.
@@ -132,5 +132,25 @@ header! {
         broker_id: BrokerId => "appliedBrokerId",
         /// `address;millis`: who applies again with the same code gets the id again.
         check_code: &'a str => "registerCheckCode",
+    }
+}
+
+header! {
+    /// Of every request between Controllers of ours.
+    PeerHeader<'a> = "ControllerPeerHeader" {
+        /// `controllerDLegerGroup`.
+        group: &'a str => "group",
+        /// Who speaks.
+        from: i64 => "from",
+        /// Who is meant.
+        to: i64 => "to",
+        /// What the body is.
+        kind: &'a str => "kind",
+        /// Term of the entry on the sender's disk.
+        term: i32 => "term",
+        /// Its index.
+        index: PhysicalOffset => "index",
+        /// Since the sender last heard a leader, or was one.
+        leaderless_millis: i64 => "leaderlessMillis",
     }
 }

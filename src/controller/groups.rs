@@ -1,0 +1,108 @@
+//! What Controllers agree on: the replicas of each broker name, its master and its SyncStateSet. Java: `ReplicasInfoManager`.
+
+use serde::{Deserialize, Serialize};
+
+use super::error::Error;
+use crate::ordered::OrderedMap;
+use crate::protocol::body::controller::SyncStateSet;
+use crate::protocol::command::Command;
+use crate::protocol::headers::controller::MasterInfo;
+use crate::protocol::ids::BrokerId;
+use crate::protocol::json::to_java;
+
+/// Replicas of one name, with those that are gone and were never cleaned.
+pub(super) const REPLICAS_MAX: usize = 256;
+
+/// Bytes of a name, an address or a check code.
+const TEXT_BYTES_MAX: usize = 300;
+
+/// By broker name.
+pub(super) type Groups = OrderedMap<String, Group>;
+
+/// The brokers of one name.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Group {
+    pub(super) name: String,
+    pub(super) cluster: String,
+    /// The greatest id that was ever given: one that was cleaned is not offered again.
+    pub(super) last_id: i64,
+    pub(super) replicas: Vec<Replica>,
+    pub(super) master: Option<Master>,
+    pub(super) master_epoch: i32,
+    /// The SyncStateSet, in ascending order; empty before the first election.
+    pub(super) in_sync: Vec<i64>,
+    pub(super) in_sync_epoch: i32,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Replica {
+    pub(super) id: i64,
+    pub(super) address: String,
+    /// With which it applied for its id.
+    pub(super) check_code: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Master {
+    pub(super) id: i64,
+    /// In which it was elected; none for a Java broker, which takes no lease.
+    pub(super) life: Option<i64>,
+    /// No leader grants it a longer one.
+    pub(super) lease_millis: i64,
+}
+
+impl Group {
+    pub(super) fn replica(&self, id: i64) -> Option<&Replica> {
+        self.replicas.iter().find(|replica| replica.id == id)
+    }
+
+    pub(super) fn ids(&self) -> impl Iterator<Item = i64> {
+        self.replicas.iter().map(|replica| replica.id)
+    }
+
+    pub(super) fn master_id(&self) -> Option<i64> {
+        self.master.map(|master| master.id)
+    }
+
+    pub(super) fn master_address(&self) -> Option<&str> {
+        self.replica(self.master_id()?).map(|replica| replica.address.as_str())
+    }
+
+    pub(super) fn set_in_sync(&mut self, ids: Vec<i64>) {
+        self.in_sync = ids;
+        self.in_sync_epoch = self.in_sync_epoch.saturating_add(1);
+    }
+
+    /// The SyncStateSet stays: it says who may follow.
+    pub(super) fn lose_master(&mut self) {
+        self.master = None;
+        self.master_epoch = self.master_epoch.saturating_add(1);
+    }
+
+    /// A success with the SyncStateSet as its body.
+    pub(super) fn set_answer(&self) -> Command {
+        let set = SyncStateSet { sync_state_set: self.in_sync.clone(), sync_state_set_epoch: self.in_sync_epoch };
+        Command { body: to_java(&set).into(), ..Command::default() }
+    }
+
+    /// The same with the master in its header.
+    pub(super) fn master_answer(&self) -> Command {
+        let mut answer = self.set_answer();
+        let info = MasterInfo {
+            master_id: self.master_id().map(BrokerId),
+            master_address: self.master_address(),
+            master_epoch: Some(self.master_epoch),
+            sync_state_set_epoch: Some(self.in_sync_epoch),
+        };
+        info.encode(&mut answer.ext);
+        answer
+    }
+}
+
+/// A text of a request that is to be kept.
+pub(super) fn kept(field: &str, text: &str) -> Result<String, Error> {
+    match (1..=TEXT_BYTES_MAX).contains(&text.len()) {
+        true => Ok(text.to_owned()),
+        false => Err(Error::Invalid(format!("{field} has {} bytes, not 1 to {TEXT_BYTES_MAX}", text.len()))),
+    }
+}

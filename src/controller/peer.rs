@@ -1,0 +1,74 @@
+//! What Controllers say to each other. Their files give them one port each, so it travels as requests of that port; any of it may be lost or late.
+
+use bytes::Bytes;
+
+use super::error::Error;
+use crate::config;
+use crate::protocol::codes::own;
+use crate::protocol::command::Command;
+use crate::protocol::headers::controller::PeerHeader;
+use crate::protocol::raft::{LogEnd, MemberId, Message, Term};
+
+#[derive(Debug)]
+pub(super) enum Payload {
+    Raft(Message),
+    /// The leader's newest entry.
+    Snapshot(Bytes),
+    /// An entry has reached the sender's disk.
+    Saved,
+}
+
+#[derive(Debug)]
+pub(super) struct PeerMessage {
+    pub(super) from: MemberId,
+    /// The entry on the sender's disk.
+    pub(super) saved: LogEnd,
+    /// Since the sender last heard a leader, or was one.
+    pub(super) leaderless_millis: i64,
+    pub(super) payload: Payload,
+}
+
+impl PeerMessage {
+    pub(super) fn encode(self, group: &str, to: MemberId) -> Command {
+        let (kind, body) = match self.payload {
+            Payload::Raft(message) => {
+                let mut bytes = Vec::new();
+                message.encode(&mut bytes);
+                ("raft", bytes.into())
+            }
+            Payload::Snapshot(bytes) => ("snapshot", bytes),
+            Payload::Saved => ("saved", Bytes::new()),
+        };
+        let mut command = Command { code: own::CONTROLLER_PEER, body: body.into(), ..Command::default() };
+        let (from, to, term, index) = (self.from.0.into(), to.0.into(), self.saved.epoch.0, self.saved.end);
+        PeerHeader { group, from, to, kind, term, index, leaderless_millis: self.leaderless_millis }
+            .encode(&mut command.ext);
+        command
+    }
+
+    /// Only what another member of its group says to this one.
+    pub(super) fn decode(command: &Command, config: &config::Controller) -> Result<PeerMessage, Error> {
+        let header = PeerHeader::decode(&command.ext)?;
+        let is_meant = header.group == config.group && header.to == i64::from(config.me) && header.from != header.to;
+        let Some(peer) = config.peers.iter().find(|peer| is_meant && i64::from(peer.member) == header.from) else {
+            let (me, group) = (config.id_of(config.me), &config.group);
+            return Err(Error::Invalid(format!(
+                "this is {me} of {group}: give all Controllers the same group and peers"
+            )));
+        };
+        let body = command.body.to_bytes();
+        let payload = match header.kind {
+            "raft" => Payload::Raft(Message::decode(&body).map_err(|error| Error::Invalid(error.to_string()))?),
+            "snapshot" => Payload::Snapshot(body),
+            "saved" => Payload::Saved,
+            _ => return Err(Error::Invalid("an unknown kind of message between Controllers".to_owned())),
+        };
+        let saved = LogEnd { epoch: Term(header.term), end: header.index };
+        Ok(PeerMessage {
+            from: MemberId(peer.member),
+            saved,
+            leaderless_millis: header.leaderless_millis.max(0),
+            payload,
+        })
+    }
+}

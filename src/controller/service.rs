@@ -1,0 +1,209 @@
+//! The shell: one task gives the machine its turns and carries out what it says.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use super::calls;
+use super::error::{Error, OpenError};
+use super::machine::{Input, Machine, Output};
+use super::status::Status;
+use crate::config;
+use crate::env::mailbox::{self, Receiver, Sender};
+use crate::env::{Disk, Env, LockGuard, Share, TaskKind};
+use crate::ordered::OrderedMap;
+use crate::protocol::command::Command;
+use crate::protocol::ids::Moment;
+use crate::remoting::{Client, Connection, ReplySlot, Request, Service, Transport};
+
+/// Inputs that may wait for a turn; further requests are answered with SYSTEM_BUSY.
+const WAITING_MAX: usize = 16_384;
+/// Inputs of one turn.
+const BATCH_MAX: usize = 256;
+/// Requests that may wait for one other Controller; further ones are dropped, as Raft says everything again.
+const TOLD_MAX: usize = 32;
+
+/// A running Controller; serves any number of ports.
+#[derive(Clone)]
+pub struct Handle {
+    /// Others than its task only look.
+    machine: Arc<Mutex<Machine<ReplySlot>>>,
+    mailbox: Sender<Input<ReplySlot>>,
+    env: Env,
+}
+
+/// Reads the Controller's file and starts its task. The port is bound by whoever starts the process.
+///
+/// # Errors
+/// [`OpenError`].
+pub async fn start(config: &config::Controller, env: &Env, transport: &Arc<Transport>) -> Result<Handle, OpenError> {
+    let env = Env { tasks: env.tasks.child(), ..env.clone() };
+    let (share, disk, file) = (env.pool.share(1, 2), Arc::clone(&env.disk), config.file());
+    let found = share.run(move || read(&*disk, &file)).await.map_err(io::Error::other).flatten();
+    let (lock, content) = found.map_err(|source| OpenError::Folder { path: config.store.clone(), source })?;
+    let machine =
+        Machine::open(config.clone(), content.as_deref(), env.clock.monotonic().into(), env.entropy.next_u64())?;
+    let (mailbox, inputs) = mailbox::bounded(WAITING_MAX);
+    let owner = "controller".into();
+    let client = Client::new(&owner, transport, Arc::clone(&env.clock), &env.tasks, None);
+    let handle = Handle { machine: Arc::new(Mutex::new(machine)), mailbox, env };
+    let mut shell = Shell {
+        handle: handle.clone(),
+        owner: Arc::clone(&owner),
+        client,
+        peers: OrderedMap::new(),
+        share,
+        file: config.file(),
+        lock,
+    };
+    for peer in config.peers.iter().filter(|peer| peer.member != config.me) {
+        let (sender, waiting) = mailbox::bounded(TOLD_MAX);
+        shell.peers.insert(peer.address.clone(), sender);
+        shell.spawn(Box::pin(calls::keep_telling(shell.client.clone(), peer.address.clone(), waiting)));
+    }
+    drop(handle.env.tasks.spawn(TaskKind::Controller, &owner, shell.run(inputs)));
+    Ok(handle)
+}
+
+/// The lock of the file's folder, and its content if it is there.
+type Found = (Arc<dyn LockGuard>, Option<Vec<u8>>);
+
+fn read(disk: &dyn Disk, file: &Path) -> io::Result<Found> {
+    let folder = file.parent().unwrap_or(file);
+    disk.create_dir(folder)?;
+    let lock = disk.lock_folder(folder).map_err(|error| match error.kind() {
+        io::ErrorKind::WouldBlock => io::Error::other("a Controller of the same id runs there"),
+        _ => error,
+    })?;
+    match disk.read(file) {
+        Ok(content) => Ok((lock.into(), Some(content))),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            disk.sync_dir(folder.parent().unwrap_or(folder))?;
+            Ok((lock.into(), None))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+impl Handle {
+    /// Ends it. Its port is closed afterwards, which tells the others that they need not wait for it.
+    pub async fn stop(&self) {
+        self.env.tasks.cancel();
+        self.env.tasks.ended().await;
+    }
+
+    /// Whether it still answers; false after [`Handle::stop`] or a panic.
+    #[must_use]
+    pub fn is_running(&self) -> bool {
+        !self.mailbox.is_closed()
+    }
+
+    /// What it knows now.
+    #[must_use]
+    pub fn status(&self) -> Status {
+        self.machine().status(self.now())
+    }
+
+    fn machine(&self) -> MutexGuard<'_, Machine<ReplySlot>> {
+        self.machine.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn now(&self) -> Moment {
+        self.env.clock.monotonic().into()
+    }
+}
+
+impl Service for Handle {
+    fn request(&self, Request { command, reply, connection }: Request) {
+        match self.mailbox.try_reserve() {
+            Ok(place) => place.send(Input::Request { connection: connection.id().0, command, reply }),
+            Err(_) => reply.answer(Error::Busy.answer()),
+        }
+    }
+
+    fn closed(&self, connection: &Connection) {
+        // Without this news a master is replaced when its lease is over.
+        let _full = self.mailbox.try_send(Input::Closed { connection: connection.id().0 });
+    }
+}
+
+struct Shell {
+    handle: Handle,
+    owner: Arc<str>,
+    client: Client,
+    /// By address.
+    peers: OrderedMap<String, Sender<Command>>,
+    share: Share,
+    file: PathBuf,
+    lock: Arc<dyn LockGuard>,
+}
+
+impl Shell {
+    async fn run(self, mut waiting: Receiver<Input<ReplySlot>>) {
+        let mut outputs = Vec::new();
+        loop {
+            let pause = self.handle.machine().next_deadline().since(self.handle.now());
+            let mut inputs = Vec::new();
+            tokio::select! {
+                biased;
+                () = self.handle.env.tasks.cancelled() => break,
+                _ = waiting.recv_many(&mut inputs, BATCH_MAX) => {}
+                () = tokio::time::sleep(Duration::from_millis(pause.max(1).unsigned_abs())) => {}
+            }
+            self.handle.machine().turn(self.handle.now(), inputs, &mut outputs);
+            outputs.drain(..).for_each(|output| self.carry_out(output));
+        }
+        self.handle.machine().abandon(&mut outputs);
+        outputs.into_iter().for_each(|output| self.carry_out(output));
+    }
+
+    fn carry_out(&self, output: Output<ReplySlot>) {
+        match output {
+            Output::Answer { reply, command } => reply.answer(command),
+            Output::Tell { address, command } => {
+                if let Some(peer) = self.peers.get(&address) {
+                    let _full = peer.try_send(command);
+                }
+            }
+            Output::Notify { address, command } => {
+                self.spawn(Box::pin(calls::notify(self.client.clone(), address, command)))
+            }
+            Output::Probe { address, probe } => {
+                let mailbox = self.handle.mailbox.clone();
+                self.spawn(Box::pin(async move {
+                    if calls::is_refused(&address).await {
+                        let _stopped = mailbox.send(Input::Refused { probe }).await;
+                    }
+                }));
+            }
+            Output::Save { content } => self.save(content),
+        }
+    }
+
+    /// A stop waits for it, and the folder stays locked until it has ended.
+    fn save(&self, content: Vec<u8>) {
+        let (Handle { mailbox, env, .. }, share) = (self.handle.clone(), self.share.clone());
+        let (file, lock) = (self.file.clone(), Arc::clone(&self.lock));
+        let write = move || {
+            let _lock = lock;
+            env.disk.replace(&file, &content, None).map_err(|error| format!("{}: {error}", file.display()))
+        };
+        drop(self.handle.env.tasks.spawn(TaskKind::Controller, &self.owner, async move {
+            let result = share.run(write).await.map_err(|full| full.to_string()).flatten();
+            let _stopped = mailbox.send(Input::Saved(result)).await;
+        }));
+    }
+
+    /// A task that ends with the Controller.
+    fn spawn(&self, task: Pin<Box<dyn Future<Output = ()> + Send>>) {
+        let tasks = self.handle.env.tasks.clone();
+        drop(self.handle.env.tasks.spawn(TaskKind::Controller, &self.owner, async move {
+            tokio::select! {
+                () = tasks.cancelled() => {}
+                () = task => {}
+            }
+        }));
+    }
+}
