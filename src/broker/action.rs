@@ -16,6 +16,7 @@ use crate::store::{Append, NewMessage};
 use super::answers::waiters::Goal;
 use super::consumption::offsets::OffsetTable;
 use super::consumption::pending_pulls::Pull;
+use super::controlled::{self, ReplicaFile};
 use super::error::Error;
 use super::group::Presence;
 use super::requests::query::Query;
@@ -151,6 +152,24 @@ pub enum Action {
         /// Where the leader takes requests, once it has said so.
         requests: Option<SocketAddr>,
     },
+    /// The log follows the master that a Controller has elected, or nobody; links of other epochs are dropped.
+    FollowMaster {
+        /// The master epoch.
+        term: Term,
+        /// Where it is.
+        master: Upstream,
+    },
+    /// Write or remove a file of a broker under a Controller; comes back as `Event::ReplicaFileSaved`.
+    SaveReplicaFile {
+        /// Which.
+        file: ReplicaFile,
+        /// Where it is.
+        path: PathBuf,
+        /// All of it; none removes it.
+        content: Option<String>,
+    },
+    /// The log is synced now, whatever the flush mode.
+    SyncLog,
     /// The log takes a leader's bytes from now on, instead of messages.
     FollowLog,
     /// The DLedger group has committed everything below.
@@ -313,6 +332,8 @@ pub enum AfterCall {
     },
     /// This broker is to know where queues end.
     QueueEnds,
+    /// This broker is under a Controller.
+    Controlled(controlled::Question),
     /// Whatever comes of it.
     Nothing,
 }

@@ -56,7 +56,7 @@ impl Core {
     }
 
     fn wait_for_log(&mut self, goal: Goal, end: PhysicalOffset, to: RequestId, response: Command) {
-        let held = self.leadership.log.progress.held_by(goal.replicas).unwrap_or_default();
+        let held = self.leadership.held_by(goal.replicas);
         let slaves = i64::try_from(self.turn.config.replication.slave_timeout.as_millis()).unwrap_or(i64::MAX);
         let since = self.turn.time.steady;
         let deadlines = Deadlines {
@@ -74,10 +74,7 @@ impl Core {
             Safer::Flushed(end) => waiters.flushed(end),
             Safer::Committed(end) => waiters.committed(end),
             Safer::Held if waiters.is_empty() => return,
-            Safer::Held => {
-                let progress = &self.leadership.log.progress;
-                waiters.held(|replicas| progress.held_by(replicas).unwrap_or_default())
-            }
+            Safer::Held => waiters.held(|replicas| self.leadership.held_by(replicas)),
         };
         for Stored { to, response, since } in reached {
             self.stats.put_lasted(self.turn.time.steady.since(since));
@@ -133,6 +130,7 @@ impl Core {
             Role::SyncMaster => (options.in_sync as usize).saturating_sub(1),
             Role::AsyncMaster | Role::Slave | Role::Dledger => 0,
         };
+        let slaves = self.slaves_for_tables(change == Change::Message).unwrap_or(slaves);
         let current = self.revisions();
         if self.answers.copies.are_made(self.turn.time.steady, slaves, current) {
             return self.answer_when_safe(change, to, response, actions);

@@ -4,6 +4,7 @@
 //! bytes at the end, of an epoch that is on disk ---------> appended
 //! bytes for an empty log that is to begin late ----------> refused until the tables (DLedger) and the ends of queues are here
 //! "cut your log back":  in a DLedger group --------------> cut: nobody was told that it is safe
+//!                       under a Controller --------------> cut; copied to a folder of its own first if consumers could see it
 //!                       what a power failure explains ---> copied to a folder of its own, then cut
 //!                       more than that, or all of it ----> kept: this copy stands apart from its leader
 //! ```
@@ -50,6 +51,8 @@ pub struct Held {
     pub first: PhysicalOffset,
     /// Its end.
     pub end: PhysicalOffset,
+    /// Up to where consumers may have seen it.
+    pub shown: PhysicalOffset,
     /// Store times of the oldest and the newest message that would go.
     pub lost: Option<(Millis, Millis)>,
     /// How far the leader's log had gone when it said where its queues end, if that is on disk.
@@ -97,6 +100,11 @@ impl Core {
             Wish::Append { .. } => Ruling::Append,
             Wish::Cut { .. } if !self.may_be_cut() => Ruling::Refuse("a master does not give up what it has"),
             Wish::Cut { .. } if self.leadership.log.member.is_some() => Ruling::Cut,
+            // The Controller has not chosen between the master and a log with later epochs than its own.
+            Wish::Cut { to } if self.replica().is_some_and(|replica| replica.term() >= self.newest_epoch()) => {
+                let is_javas = self.replica().is_some_and(|replica| replica.for_links().master_is_java);
+                if is_javas || to < held.shown { Ruling::SetAside } else { Ruling::Cut }
+            }
             Wish::Cut { to } => match held.lost {
                 None => Ruling::Cut,
                 Some((oldest, newest)) if to > held.first && newest.since(oldest) <= POWER_FAILURE_MILLIS => {
@@ -150,7 +158,13 @@ pub fn copy(
             Ok(())
         }
         Incoming::Received { epoch, at, ref bytes, .. } => {
-            let held = Held { first: PhysicalOffset(0), end: store.written(), lost: None, ends: store.ends_known() };
+            let held = Held {
+                first: PhysicalOffset(0),
+                end: store.written(),
+                shown: store.confirmed(),
+                lost: None,
+                ends: store.ends_known(),
+            };
             if at.0 > 0 && held.end.0 == 0 {
                 core.want_ends(now.steady, at, held.ends);
             }
@@ -197,8 +211,8 @@ fn cut(
     (to, term): (PhysicalOffset, Option<Term>),
 ) -> Result<(), Refused> {
     let (first, end) = store.view().log_range();
-    let lost = if term.is_none() { store.times_from(to) } else { None };
-    let held = Held { first, end, lost, ends: None };
+    let lost = if term.is_none() || core.replica().is_some() { store.times_from(to) } else { None };
+    let held = Held { first, end, shown: store.confirmed(), lost, ends: None };
     let done = match core.rule(Wish::Cut { to }, &held) {
         Ruling::Cut | Ruling::Append => store.cut_back(to),
         Ruling::SetAside => store.set_aside(to, now.wall).map(|folder| {
@@ -234,7 +248,7 @@ mod tests {
 
     fn held(first: i64, lost: Option<(i64, i64)>) -> Held {
         let lost = lost.map(|(oldest, newest)| (Millis(oldest), Millis(newest)));
-        Held { first: PhysicalOffset(first), end: PhysicalOffset(900), lost, ends: None }
+        Held { first: PhysicalOffset(first), end: PhysicalOffset(900), shown: PhysicalOffset(900), lost, ends: None }
     }
 
     #[test]

@@ -150,6 +150,7 @@ impl Core {
         let leadership = Leadership {
             part: Part::new(&config, initial_end, (&loaded.slaves, loaded.awaited.as_ref())),
             log: ReplicatedLog::new(EpochLog::new(loaded.epochs.clone(), Birth::new(now, seed))),
+            replica: None,
             replicas: Replicas::default(),
             catch_up: CatchUp::default(),
             ends: Ends::default(),
@@ -209,6 +210,7 @@ impl Core {
             Event::Replication(incoming) => self.replication(now, incoming, actions),
             Event::EpochsSaved { result } => self.epochs_saved(result),
             Event::SlavesSaved { result } => self.leadership.part.slaves.written(self.turn.time.steady, result.is_ok()),
+            Event::ReplicaFileSaved { file, result } => self.replica_file_saved(file, result, actions),
             Event::Raft(event) => self.raft_event(now, event, actions),
             Event::StoreFailed { reason } => self.store_failed(now, &reason, actions),
             Event::Fetched(fetched) => self.adopt(now, fetched, actions),
@@ -238,6 +240,7 @@ impl Core {
             _ => self.as_led(result),
         };
         match then {
+            AfterAppend::Marker { term } if self.replica().is_some() => self.replica_marked(term, actions),
             AfterAppend::Marker { term } => self.marked(now, term, result, actions),
             AfterAppend::Table { number, answers } => self.change_appended(now, number, answers, result, actions),
             AfterAppend::Offsets { table } => {
@@ -289,6 +292,7 @@ impl Core {
         self.read_again(expired, actions);
         self.join(actions);
         self.keep_member(now, actions);
+        self.keep_replica(actions);
         self.answer_early(now, actions);
         requests::transaction::upkeep(self, actions);
         self.ask_for_ends(actions);
@@ -335,6 +339,7 @@ impl Core {
             self.schedule.delays.next_deadline().filter(|_| self.delivers()),
             self.join_deadline(),
             self.transactions.next_deadline(),
+            self.replica().and_then(|replica| replica.next_deadline(self.turn.view.log_range().1)),
             self.early_deadline(),
             self.ends_deadline(),
             self.leadership.replicas.leaves_at,
@@ -416,13 +421,14 @@ impl Core {
             AfterCall::Joining { question } => self.joining_answered(now, question, answer, actions),
             AfterCall::Lock { to } => lock::voted(&mut self.clients, &self.leadership, &self.turn, to, answer, actions),
             AfterCall::QueueEnds => self.ends_answered(answer, actions),
+            AfterCall::Controlled(question) => self.replica_answered((question, answer), actions),
             AfterCall::Nothing => {}
         }
     }
 
     fn flushed(&mut self, flushed: PhysicalOffset, actions: &mut Vec<Action>) {
         self.log_is_safer(Safer::Flushed(flushed), actions);
-        if self.leadership.log.member.is_none() {
+        if !self.turn.config.is_elected() {
             self.schedule.delays.flushed(flushed);
         }
     }
@@ -465,10 +471,12 @@ impl Core {
         self.failed = Some(reason.to_owned());
         self.raft_event(now, raft::Event::Broken { reason: reason.to_owned() }, actions);
         self.refuse_waiting(&Error::Append(AppendError::Poisoned(reason.to_owned())), actions);
+        self.replica_ends(actions);
     }
 
     fn stopping(&mut self, now: Millis, actions: &mut Vec<Action>) {
         self.raft_event(now, raft::Event::Broken { reason: "the broker stops".to_owned() }, actions);
+        self.replica_ends(actions);
         self.release_waiting(actions);
     }
 

@@ -100,6 +100,14 @@ pub enum Error {
         /// Who leads.
         leader: String,
     },
+    /// Under a Controller only a master takes messages that is sure to be the only one.
+    #[error("this broker is not the master of {broker} now ({status}): ask the NameServer for the route again")]
+    NotMaster {
+        /// Its name.
+        broker: String,
+        /// What it is instead.
+        status: String,
+    },
     /// A slave takes messages of its master only.
     #[error(
         "service not available now: this broker is a slave of {broker}, messages are put to the master; the client retries there"
@@ -319,9 +327,10 @@ impl Error {
             Error::TimerDisabled | Error::TableFull { .. } | Error::NotEnoughReplicas(_) => response::SYSTEM_ERROR,
             Error::CodeUnknown { .. } => response::REQUEST_CODE_NOT_SUPPORTED,
             Error::Busy { .. } | Error::Late { .. } | Error::SlaveNotReadable { .. } => response::SYSTEM_BUSY,
-            Error::SlaveNotWritable { .. } | Error::NotLeader { .. } | Error::Joining { .. } => {
-                response::SERVICE_NOT_AVAILABLE
-            }
+            Error::SlaveNotWritable { .. }
+            | Error::NotLeader { .. }
+            | Error::NotMaster { .. }
+            | Error::Joining { .. } => response::SERVICE_NOT_AVAILABLE,
             Error::TopicIllegal { .. } | Error::GroupIllegal { .. } => response::INVALID_PARAMETER,
             Error::QueueIllegal { .. } | Error::InvalidParameter { .. } => response::INVALID_PARAMETER,
             Error::TopicReserved { .. }

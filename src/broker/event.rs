@@ -13,6 +13,7 @@ use crate::store::{Arrival, Read};
 use super::action::{AfterCall, AfterEscape, AfterRecord, ConfigFile, OffsetSearch, RequestId};
 use super::catch_up::Original;
 use super::consumption::pending_pulls::Pull;
+use super::controlled::ReplicaFile;
 use super::core::Client;
 use super::group::Members;
 use super::metadata::Fetched;
@@ -100,6 +101,13 @@ pub enum Event {
     },
     /// The file of a master's slaves was written, or not.
     SlavesSaved {
+        /// Why not.
+        result: Result<(), String>,
+    },
+    /// A file of a broker under a Controller was written or removed, or not.
+    ReplicaFileSaved {
+        /// Which.
+        file: ReplicaFile,
         /// Why not.
         result: Result<(), String>,
     },

@@ -16,6 +16,7 @@ use crate::replication::link::local::LocalLink;
 use super::action::Announcement;
 use super::actor::is_send;
 use super::catch_up::Copying;
+use super::controlled::ReplicaStatus;
 use super::error::Error;
 use super::group::Presence;
 use super::raft::RaftStatus;
@@ -35,6 +36,7 @@ pub struct Handle {
     stages: Arc<Stages>,
     posts: Sender<raft::Event>,
     copying: watch::Receiver<Option<Copying>>,
+    replica: watch::Receiver<Option<ReplicaStatus>>,
     pub(super) survey: Arc<Survey>,
 }
 
@@ -74,6 +76,8 @@ pub enum Exit {
 /// What the container asks of a broker.
 pub(super) enum Control {
     Stop(oneshot::Sender<()>),
+    /// Before a stop.
+    HandOver(oneshot::Sender<()>),
     /// For its figures as a whole.
     Snapshot(oneshot::Sender<Begun>),
     /// For those of topics and groups, piece by piece.
@@ -88,9 +92,10 @@ impl Handle {
         (control, missed): (Sender<Control>, Arc<AtomicBool>),
         mailbox_limit: usize,
         (stages, posts, copying): (Arc<Stages>, Sender<raft::Event>, watch::Receiver<Option<Copying>>),
+        replica: watch::Receiver<Option<ReplicaStatus>>,
     ) -> Handle {
         let (refused, survey) = Default::default();
-        Handle { identity, mailbox, control, refused, missed, mailbox_limit, stages, posts, copying, survey }
+        Handle { identity, mailbox, control, refused, missed, mailbox_limit, stages, posts, copying, replica, survey }
     }
 
     /// Another member of its DLedger group says something. Without room it is dropped: it will be said again.
@@ -117,6 +122,20 @@ impl Handle {
             // An error means that the broker ended before it answered, which is what was asked for.
             let _ended = stopped.await;
         }
+    }
+
+    /// Has the master under a Controller make way for another one; returns when that is elected, or was waited for long enough.
+    pub async fn hand_over(&self) {
+        let (done, handed) = oneshot::channel();
+        if self.replica().is_some() && self.control.send(Control::HandOver(done)).await.is_ok() {
+            let _ended = handed.await;
+        }
+    }
+
+    /// What a broker under a Controller is now.
+    #[must_use]
+    pub fn replica(&self) -> Option<ReplicaStatus> {
+        self.replica.borrow().clone()
     }
 
     /// Asks its owner task for something; `None` when it has ended.

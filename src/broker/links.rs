@@ -58,7 +58,7 @@ impl LinkTasks<'_> {
 
     /// Copies the log: a member of a DLedger group that of its leader, a slave that of its master, a master that joins what it lacks.
     pub(super) fn copy_log(&self, leader: watch::Receiver<Leader>, upstream: watch::Receiver<Upstream>, joins: bool) {
-        if self.config.dledger.is_some() {
+        if self.config.is_elected() {
             let following = self.following(leader, Leader::clone);
             drop(self.env.tasks.spawn(TaskKind::Replication, self.owner, following.run()));
         } else if self.role.0 == Role::Slave || joins {

@@ -274,7 +274,8 @@ impl Machine {
             self.core.handle(now, Event::Arrived(arrivals), actions);
         }
         let changes = self.store.take_changes();
-        if !changes.is_empty() {
+        // Under a Controller they are of the time when the log was a DLedger group's.
+        if !changes.is_empty() && self.core.in_group().is_some() {
             self.core.handle(now, Event::Changed(changes), actions);
         }
         self.store.keep_from(self.core.tables_unsaved());
@@ -291,7 +292,9 @@ impl Machine {
             let end = self.store.written();
             tracing::info!(broker = %self.core.turn.identity, %end, "leads");
             let changes = self.store.take_undispatched_changes();
-            self.core.learn_changes(now.wall, &changes, end);
+            if self.core.in_group().is_some() {
+                self.core.learn_changes(now.wall, &changes, end);
+            }
             self.core.led(end);
         }
         leads
@@ -319,6 +322,7 @@ impl Machine {
             Action::DeleteTopic { topic } => self.store.delete_topic(&topic),
             Action::Clean(Cleaning::Log) => self.store.delete_expired(),
             Action::Clean(Cleaning::Queues) => self.store.clean_queues(),
+            Action::SyncLog => self.store.sync_soon(),
             Action::FollowLog => self.store.follow_master(),
             Action::Commit { end } => self.store.commit(end),
             Action::LearnEnds { told } => self.store.learn_ends(&told),

@@ -14,7 +14,7 @@
 //! ```text
 //! catalogue/    topics, groups and their changes          clients/     who is connected, locks of queues
 //! consumption/  offsets, pulls that wait for messages     schedule/    what is delivered later
-//! answers/      who waits until a promise is safe         leadership/  who decides the role; logs of the others (role/, raft/, replicas.rs)
+//! answers/      who waits until a promise is safe         leadership/  who decides the role; logs of the others (role/, raft/, controlled/, replicas.rs)
 //! transactions/ half messages, until their producers decide
 //! ```
 //!
@@ -34,6 +34,7 @@ mod catch_up;
 pub mod changes;
 pub mod clients;
 pub mod consumption;
+pub mod controlled;
 pub mod copying;
 pub mod core;
 mod delivery;
@@ -72,6 +73,7 @@ mod upstream;
 
 pub use actor::LocalLinks;
 pub use catch_up::{Copying, Original};
+pub use controlled::{ReplicaRole, ReplicaStatus};
 pub use escape::Escaped;
 pub use group::{Members, Presence};
 pub use handle::{Exit, Handle, Started};

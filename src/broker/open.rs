@@ -23,6 +23,7 @@ use crate::store::{self, Commits, Progress, Store};
 
 use super::action::ConfigFile;
 use super::actor::{Actor, LocalLinks, Parts};
+use super::controlled::{self, Replica};
 use super::core::{Core, Loaded};
 use super::escape::Escaped;
 use super::files::{self, unreadable};
@@ -140,6 +141,7 @@ pub async fn start(
     stages.begin(env.clock.monotonic());
     let (posts, posted) = mailbox::bounded(POSTS_LIMIT);
     let (stands, raft) = watch::channel(core.raft_status());
+    let (replica_status, replica) = watch::channel(core.replica().map(Replica::status));
     let (copying, copies) = watch::channel(core.copying());
     let (leader, leaders) = watch::channel(Leader::default());
     let (present, presence) = watch::channel(core.presence());
@@ -162,7 +164,7 @@ pub async fn start(
         inbound,
         incoming,
         log,
-        epoch_file: config.store.epoch_file(),
+        epoch_file: config.epoch_file(),
         slaves_file: config.store.slaves_file(),
         results,
         announce,
@@ -177,6 +179,7 @@ pub async fn start(
         local_links: links.local_links,
         leader,
         raft_status: stands,
+        replica_status,
         copying,
         state_file: state_file(&config),
         readers,
@@ -185,7 +188,7 @@ pub async fn start(
         stages: Arc::clone(&stages),
     };
     let ended = env.tasks.spawn(TaskKind::BrokerActor, &owner, Actor::new(Machine::new(store, core), parts).run());
-    let handle = Handle::new(identity, mailbox, (control, missed), requests_limit, (stages, posts, copies));
+    let handle = Handle::new(identity, mailbox, (control, missed), requests_limit, (stages, posts, copies), replica);
     let links = group.tasks;
     Ok(Started { handle, messages, announcements, looks_for_others, presence, raft, follows, ended, local_link, links })
 }
@@ -226,7 +229,9 @@ pub fn open(
     progress: &Progress,
 ) -> Result<(Store, Core), StartError> {
     let is_slave = first_role(config).0 == Role::Slave;
-    let commits = config.dledger.is_some().then(|| match disk.exists(&state_file(config)) {
+    let membership =
+        config.controller_mode.as_ref().map_or_else(|| state_file(config), |mode| mode.identity_file.clone());
+    let commits = config.is_elected().then(|| match disk.exists(&membership) {
         true => Commits::InCheckpoint,
         false => Commits::Unknown,
     });
@@ -239,6 +244,7 @@ pub fn open(
     }
     let options = store::Options {
         commits,
+        revocable_commits: config.controller_mode.is_some(),
         copies_anew: copies_anew(&**disk, config),
         owner: Some((who, seed)),
         open_files_max: config.limits.open_files,
@@ -271,6 +277,11 @@ pub fn open(
         let member = member(dledger, hard, store.committed(), now.steady, seed);
         core.take_part(member.lacking_messages(store.lacks_messages()));
         core.recall_tables(now.wall).map_err(StartError::Tables)?;
+    } else if let Some(mode) = &config.controller_mode {
+        let may_lack = life.lost_power || store.lacks_committed() || store.written().0 == 0;
+        let recalled = controlled::recall(&**disk, (config, mode), may_lack)?;
+        life.begin(&**disk)?;
+        core.leadership.replica = Some(Box::new(Replica::new((config, mode), recalled, now.steady, seed)));
     }
     Ok((store, core))
 }
@@ -328,7 +339,7 @@ fn slaves(config: &Broker, disk: &dyn Disk) -> Result<(Slaves, Option<Slaves>), 
 /// last heard of it is told apart by that from what it writes now. One that waits for others does so when it has what they have. `birth` decides
 /// the number of an epoch that begins now.
 fn epochs(config: &Broker, disk: &dyn Disk, store: &Store, birth: Option<Birth>) -> Result<Epochs, StartError> {
-    let path = config.store.epoch_file();
+    let path = config.epoch_file();
     let wrong = |reason: String| StartError::Epochs { path: path.display().to_string(), reason };
     let backup = path.with_extension("bak");
     let read = |path: &Path| match disk.exists(path) {

@@ -128,6 +128,8 @@ impl Core {
                 self.leadership.log.epoch_log.adopt(epochs);
                 self.verified(now, term, actions);
             }
+            Incoming::Confirmed { term, end } => self.master_confirms(term, end, actions),
+            Incoming::Outrun { first, .. } if self.replica().is_some() => self.outrun(first),
             Incoming::Outrun { term, first } => {
                 self.raft_event(now, raft::Event::Outrun { term, first }, actions);
             }
@@ -146,6 +148,12 @@ impl Core {
                 self.consumption.offsets.hold_log_to(self.consumption.offsets.position().min(Some(to)));
             }
         }
+    }
+
+    /// The master has deleted what this slave needs next.
+    fn outrun(&mut self, first: PhysicalOffset) {
+        let mark = self.turn.config.store.give_way();
+        self.stand_apart(format!("stands apart: the master's log begins at {first}, behind the end of this one. To copy anew: touch {}, and restart this broker", mark.display()));
     }
 
     fn heard(&mut self, now: Millis) {
@@ -215,6 +223,7 @@ impl Core {
         let leads = self.leadership.log.member.as_ref().map_or(!self.turn.is_slave(), Member::is_sure_to_lead);
         leads
             && !self.leadership.part.is_joining()
+            && !self.is_fenced()
             && self.failed.is_none()
             && self.turn.view.has_room()
             && self.goal(true).is_ok()
@@ -224,7 +233,7 @@ impl Core {
     pub(super) fn is_up(&self) -> bool {
         let follows = match &self.leadership.log.member {
             Some(member) => !member.leads() && member.raft().leader().is_some_and(|leader| leader != member.me()),
-            None => self.turn.is_slave(),
+            None => self.replica().map_or(self.turn.is_slave(), |replica| replica.follows_in(replica.term())),
         };
         follows && self.failed.is_none() || self.takes_messages()
     }
@@ -265,7 +274,14 @@ impl Core {
                 .filter(|_| self.leadership.replicas.agrees)
                 .map(|_| self.leadership.replicas.heard_so_far),
             leads: self.lets_followers_in(),
-            term: self.leadership.log.member.as_ref().map(Member::term),
+            term: self
+                .leadership
+                .log
+                .member
+                .as_ref()
+                .map(Member::term)
+                .or(self.replica().map(|replica| replica.term())),
+            controlled: self.replica().map(|replica| replica.for_links()),
         }
     }
 
@@ -282,7 +298,10 @@ impl Core {
             alive: self.alive(),
             in_sync: self.leadership.log.progress.in_sync(self.turn.view.log_range().1, options.max_gap_not_in_sync),
         });
-        let replicas = ack::needed(self.turn.role, options, group, waits)?;
+        let replicas = match self.replica() {
+            Some(replica) => replica.needed(options.in_sync as usize, waits)?,
+            None => ack::needed(self.turn.role, options, group, waits)?,
+        };
         Ok(Goal { flush: waits && self.turn.waits_for_flush(), replicas, commit: false })
     }
 }

@@ -114,7 +114,7 @@ pub(crate) fn upstream(
     news: Option<Upstream>,
     known: Upstream,
 ) -> Upstream {
-    if is_master(broker) || broker.dledger.is_some() {
+    if is_master(broker) || broker.is_elected() {
         return known;
     }
     let mut upstream = choose(beside, news, known, broker.group.acting_master);
@@ -147,7 +147,7 @@ fn choose(beside: Option<&Neighbour>, news: Option<Upstream>, known: Upstream, a
 
 /// Members of DLedger groups find their leader by themselves, and Java's container does not count them as masters either.
 fn is_master(broker: &config::Broker) -> bool {
-    broker.identity.id == BrokerId::MASTER && broker.dledger.is_none()
+    broker.identity.id == BrokerId::MASTER && !broker.is_elected()
 }
 
 fn group(identity: &BrokerIdentity) -> (String, String) {

@@ -36,6 +36,7 @@ pub mod units;
 mod update;
 mod values;
 
+pub use checked::ControllerMode;
 pub use checked::{
     Addresses, Broker, BrokerLimits, Config, Container, ContainerLimits, ContainerPorts, Controller, DelayLevels,
     Dledger, Flush, FlushDiskType, Group, Http, KeyIndex, LogFile, Namesrv, Peer, Ports, Proxy, Registration,

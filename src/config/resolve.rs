@@ -244,6 +244,8 @@ pub fn broker_default(key: &str, broker: &Values, outside: &Outside) -> Option<V
         "brokerIP2" => broker.entries.get("brokerIP1").map(|entry| entry.value.clone()),
         "storePathRootDir" => Some(Value::Path(outside.home().join("store"))),
         "storePathCommitLog" => Some(Value::Path(broker.path("storePathRootDir").join("commitlog"))),
+        "storePathBrokerIdentity" => Some(Value::Path(broker.path("storePathRootDir").join("brokerIdentity"))),
+        "storePathEpochFile" => Some(Value::Path(broker.path("storePathRootDir").join("epochFileCheckpoint"))),
         _ => None,
     }
 }

@@ -9,24 +9,39 @@ use super::values::Values;
 
 /// What one broker's values must fulfil among themselves.
 pub fn check_broker(values: &Values, errors: &mut Errors) {
-    if values.bool("enableDLegerCommitLog") {
+    if values.bool("enableControllerMode") {
+        check_controller_mode(values, errors);
+    } else if values.bool("enableDLegerCommitLog") {
         check_member(values, errors);
+        check_replicas(values, errors);
     } else {
         check_role(values, errors);
+        check_replicas(values, errors);
     }
-    check_replicas(values, errors);
     check_addresses(values, errors);
     check_store_paths(values, errors);
+}
+
+fn check_controller_mode(values: &Values, errors: &mut Errors) {
+    let mut object = |what: &str| {
+        errors.push(Error::Contradiction { place: values.place("enableControllerMode"), what: what.into() })
+    };
+    if values.bool("enableDLegerCommitLog") {
+        object("enableControllerMode with enableDLegerCommitLog: either a Controller elects, or the group itself");
+    }
+    if values.list("controllerAddr").is_empty() {
+        object("enableControllerMode without controllerAddr: where are the Controllers?");
+    }
 }
 
 fn check_role(values: &Values, errors: &mut Errors) {
     let role = values.text("brokerRole");
     let id: i64 = values.number("brokerId");
     if role == "SLAVE" {
-        if id == 0 {
+        if id <= 0 {
             errors.push(Error::Contradiction {
                 place: values.place("brokerId"),
-                what: "brokerRole = SLAVE with brokerId = 0: the id of a slave is greater than 0".into(),
+                what: format!("brokerRole = SLAVE with brokerId = {id}: the id of a slave is greater than 0"),
             });
         }
     } else if id != 0 {
@@ -111,6 +126,16 @@ fn check_member(values: &Values, errors: &mut Errors) {
 
 /// What one broker is asked for and cannot do well.
 pub fn warn_broker(values: &Values, warnings: &mut Warnings) {
+    if values.bool("enableControllerMode") {
+        for key in ["enableSlaveActingMaster", "haMasterAddress"].into_iter().filter(|key| values.stands(key)) {
+            warnings.push(
+                &values.place(key),
+                key,
+                "ignored with enableControllerMode: the Controller names the master",
+            );
+        }
+        return;
+    }
     if values.bool("enableDLegerCommitLog") {
         warn_member(values, warnings);
     }
@@ -244,6 +269,10 @@ fn check_groups(other: &Broker, new: &Broker, errors: &mut Errors) {
     let (here, there) = (group(new), group(other));
     if name(other) == name(new) && here != there {
         let what = format!("brokerName = {} is {} here and {} too", new.identity.name, shown(new), shown(other));
+        errors.push(Error::Contradiction { place: new.values.place("brokerName"), what });
+    }
+    if name(other) == name(new) && other.controller_mode.is_some() != new.controller_mode.is_some() {
+        let what = format!("brokerName = {} has brokers with enableControllerMode and without", new.identity.name);
         errors.push(Error::Contradiction { place: new.values.place("brokerName"), what });
     }
     if let (true, Some(group)) = (name(other) != name(new) && here == there, here) {

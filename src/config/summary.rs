@@ -53,7 +53,7 @@ fn row(broker: &Broker) -> [String; 8] {
     [
         broker.title(),
         broker.identity.cluster.clone(),
-        broker.role.as_str().to_owned(),
+        if broker.controller_mode.is_some() { "CONTROLLED" } else { broker.role.as_str() }.to_owned(),
         broker.client_endpoint(),
         broker.ports.fast.to_string(),
         broker.ports.ha.to_string(),

@@ -390,7 +390,7 @@ impl Living {
                     let known = groups.borrow_and_update().get(&self.config.identity).cloned();
                     inform(&members, known);
                 }
-                Ok(()) = started.follows.changed(), if self.config.role == config::Role::Slave => {
+                Ok(()) = started.follows.changed(), if self.config.role == config::Role::Slave && !self.config.is_elected() => {
                     let found = *started.follows.borrow_and_update();
                     self.shared.registrar.seek_master(&self.config.identity, !found).await;
                 }
@@ -416,7 +416,7 @@ impl Living {
     fn second(&mut self, before: u32) -> Option<String> {
         let seconds = self.shared.registrar.seconds();
         let second = seconds.borrow().get(&self.config.identity).cloned();
-        let Second { reason, has_less } = second.filter(|_| self.config.dledger.is_none())?;
+        let Second { reason, has_less } = second.filter(|_| !self.config.is_elected())?;
         self.refused = if has_less { SECOND_STARTS } else { before + 1 };
         Some(reason)
     }
@@ -455,6 +455,7 @@ impl Living {
         });
         match failed {
             None => {
+                started.handle.hand_over().await;
                 self.shared.registrar.remove(&self.config.identity).await;
                 // Closing begins before stopping: what is accepted is answered, nothing new is read.
                 tokio::join!(ports.close(), started.handle.stop());

@@ -124,7 +124,7 @@ fn broker_json(broker: &BrokerStatus, detail: &str, registered: &[&str]) -> Valu
         "cluster": broker.identity.cluster,
         "name": broker.identity.name,
         "id": broker.identity.id.0,
-        "role": broker.role.as_str(),
+        "role": broker.configured_role(),
         "address": broker.endpoint,
         "store": broker.store.display().to_string(),
         "state": broker.state.word(),
@@ -140,6 +140,17 @@ fn broker_json(broker: &BrokerStatus, detail: &str, registered: &[&str]) -> Valu
         json["dledger"] = dledger_json(group, broker.standing.as_ref());
         json["dledger"]["member"] = json!(broker.member.map(|member| member.to_string()));
         json["dledger"]["id_for_clients"] = json!(broker.id_for_clients().0);
+    }
+    if let Some(replica) = broker.replica() {
+        json["controller"] = json!({
+            "replica": replica.id.map(|id| id.0),
+            "role": replica.role.as_str(),
+            "epoch": replica.epoch.0,
+            "master": replica.master.as_ref().map(|(id, _)| id.0),
+            "sync_state_set": replica.sync_state_set.iter().map(|id| id.0).collect::<Vec<_>>(),
+            "in_doubt": replica.in_doubt,
+            "leader": replica.controller.as_deref(),
+        });
     }
     if let Some(copying) = broker.copying() {
         json["copy"] = json!({

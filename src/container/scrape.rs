@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::broker::stages::{BATCH_BOUNDS, MICROS_BOUNDS, Stages};
-use crate::broker::{RaftStatus, Snapshot};
+use crate::broker::{RaftStatus, ReplicaRole, ReplicaStatus, Snapshot};
 use crate::config::Config;
 use crate::dispatch::{Admission, Dispatch, LATENCY_BOUNDS_MICROS, Lane};
 use crate::env::{Env, Process, TaskKind, Usage};
@@ -190,7 +190,7 @@ impl Scrape {
 
 fn owner(broker: &BrokerStatus) -> Owner {
     let identity = &broker.identity;
-    Owner::new([&identity.cluster, "broker", &identity.name, &identity.id.to_string(), broker.role.as_str()])
+    Owner::new([&identity.cluster, "broker", &identity.name, &identity.id.to_string(), broker.configured_role()])
 }
 
 fn add_state(page: &mut Exposition, owner: &Owner, broker: &BrokerStatus, is_up: bool) {
@@ -199,8 +199,23 @@ fn add_state(page: &mut Exposition, owner: &Owner, broker: &BrokerStatus, is_up:
         page.add(&series::BROKER_STATE, Some(owner), &[word], flag(word == broker.state.word()));
     }
     page.add(&series::BROKER_RESTARTS, Some(owner), &[], count(broker.restarts));
+    if let Some(replica) = broker.replica() {
+        add_replica(page, owner, &replica);
+    }
     if let (Some(raft_status), Some(member)) = (&broker.standing, broker.member) {
         add_raft_status(page, owner, &member.to_string(), raft_status);
+    }
+}
+
+/// What a broker under a Controller is.
+fn add_replica(page: &mut Exposition, owner: &Owner, replica: &ReplicaStatus) {
+    let Some(id) = replica.id.map(|id| id.to_string()) else { return };
+    page.add(&series::MASTER_EPOCH, Some(owner), &[&id], replica.epoch.0.into());
+    page.add(&series::SYNC_STATE_SET_SIZE, Some(owner), &[&id], count(replica.sync_state_set.len() as u64));
+    page.add(&series::IN_SYNC_STATE_SET, Some(owner), &[&id], flag(replica.is_in_sync()));
+    page.add(&series::CONTROLLER_REACHABLE, Some(owner), &[&id], flag(replica.controller.is_some()));
+    for role in ReplicaRole::ALL {
+        page.add(&series::REPLICA_ROLE, Some(owner), &[role.as_str(), &id], flag(role == replica.role));
     }
 }
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::broker::{self, Copying, Original, RaftStatus, Upstream, follower_id};
+use crate::broker::{self, Copying, Original, RaftStatus, ReplicaRole, ReplicaStatus, Upstream, follower_id};
 use crate::config::Role;
 use crate::dispatch::Admission;
 use crate::protocol::ids::{BrokerId, BrokerIdentity};
@@ -107,6 +107,9 @@ impl BrokerStatus {
     /// The id under which clients and `mqadmin clusterList` see it: of a member of a DLedger group that of its role.
     #[must_use]
     pub fn id_for_clients(&self) -> BrokerId {
+        if let Some(ReplicaStatus { role, id: Some(id), .. }) = self.replica() {
+            return if matches!(role, ReplicaRole::Master | ReplicaRole::Fenced) { BrokerId::MASTER } else { id };
+        }
         let leads = self.standing.is_some_and(|raft_status| raft_status.role == raft::Role::Leader);
         match self.member {
             Some(_) if leads => BrokerId::MASTER,
@@ -120,7 +123,8 @@ impl BrokerStatus {
     pub fn detail(&self, now: Duration) -> String {
         match self.state.detail(now) {
             detail if detail.is_empty() => {
-                self.copying().map_or_else(String::new, |copying| self.copy_detail(&copying))
+                let copy = self.copying().map(|copying| self.copy_detail(&copying)).filter(|copy| !copy.is_empty());
+                self.replica().map(|replica| replica.to_string()).into_iter().chain(copy).collect::<Vec<_>>().join("; ")
             }
             detail => detail,
         }
@@ -131,7 +135,25 @@ impl BrokerStatus {
     #[must_use]
     pub fn is_ready(&self, now: Duration) -> bool {
         let lacks_messages = self.original().is_some() && self.copying().is_some_and(|copying| copying.is_awaited());
-        self.state.is_ready() && !self.state.hangs(now) && !self.state.stands_apart() && !lacks_messages
+        self.state.is_ready()
+            && !self.state.hangs(now)
+            && !self.state.stands_apart()
+            && !lacks_messages
+            && self.replica().is_none_or(|replica| replica.is_ready())
+    }
+
+    /// What it is under its Controller; none without one, and while it does not serve.
+    #[must_use]
+    pub fn replica(&self) -> Option<ReplicaStatus> {
+        match &self.state {
+            State::Serving(serving) => serving.handle.replica(),
+            _ => None,
+        }
+    }
+
+    /// What its configuration says of its role; `CONTROLLED` while it serves under a Controller.
+    pub(super) fn configured_role(&self) -> &'static str {
+        if self.replica().is_some() { "CONTROLLED" } else { self.role.as_str() }
     }
 
     /// How far it is as a copy; none of a broker that copies nobody or does not serve.
@@ -170,6 +192,9 @@ impl BrokerStatus {
     /// Its role now, as tables show it: that of the configuration, or of a member of a DLedger group that of its term.
     #[must_use]
     pub fn role_now(&self) -> &'static str {
+        if let Some(replica) = self.replica() {
+            return replica.role.as_str();
+        }
         self.standing.as_ref().map_or(self.role.as_str(), |raft_status| role_word(raft_status.role))
     }
 }

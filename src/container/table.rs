@@ -31,6 +31,8 @@ pub(super) fn text(
         let (word, detail) = (broker.state.word(), broker.state.detail(now));
         if !broker.state.is_ready() && !detail.is_empty() {
             line(format!("{} {word}: {detail}", broker.title()));
+        } else if let Some(replica) = broker.replica() {
+            line(format!("{}: {replica}", broker.title()));
         }
     }
     let (bind, ports) = (config.container.bind, config.container.ports);
@@ -57,9 +59,12 @@ pub(super) fn text(
 
 /// A member of a DLedger group is what its group has made of it.
 fn role(broker: &BrokerStatus) -> String {
+    if let Some(replica) = broker.replica() {
+        return format!("{} epoch {}", broker.role_now(), replica.epoch);
+    }
     match &broker.standing {
         Some(raft_status) => format!("{} term {}", broker.role_now(), raft_status.term),
-        None => broker.role.as_str().to_owned(),
+        None => broker.configured_role().to_owned(),
     }
 }
 

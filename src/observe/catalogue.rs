@@ -187,6 +187,16 @@ families! {
         "Bytes of the log that a majority of a DLedger group holds, as this member knows it.";
     RAFT_ELECTIONS_WON = "mqcontainer_raft_elections_won_total" Counter Broker ["member"]
         "Elections this member of a DLedger group has won.";
+    REPLICA_ROLE = "mqcontainer_replica_role" Gauge Broker ["role", "replica"]
+        "1 for what a broker under a Controller is: waiting, slave, learner, master or fenced. replica is the id that the Controller has given it.";
+    MASTER_EPOCH = "mqcontainer_master_epoch" Gauge Broker ["replica"]
+        "The master epoch that a broker under a Controller obeys; it rises with every election.";
+    SYNC_STATE_SET_SIZE = "mqcontainer_sync_state_set_size" Gauge Broker ["replica"]
+        "Replicas in the SyncStateSet, the master counted. With 1 nobody can take over.";
+    IN_SYNC_STATE_SET = "mqcontainer_in_sync_state_set" Gauge Broker ["replica"]
+        "1 while a broker under a Controller could be elected.";
+    CONTROLLER_REACHABLE = "mqcontainer_controller_reachable" Gauge Broker ["replica"]
+        "1 while the leader of a broker's Controllers answers it.";
     SENDS_REFUSED = "mqcontainer_sends_refused_total" Counter Broker ["reason"]
         "Sends that stored nothing, by reason: busy, not_available (no master, no leader, disk full), not_permitted, illegal (the message), no_topic or failed.";
     PUTS_FAILED = "mqcontainer_puts_failed_total" Counter Broker []

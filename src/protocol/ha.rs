@@ -13,6 +13,8 @@
 //! Between members of a DLedger group the greetings have version 2 and go on, the leader's before its epochs:
 //!   member -> leader   .. | term i32
 //!   leader -> member   .. | term i32 | port u16 | address 16 bytes (IPv6, or IPv4 mapped to it): where it takes requests
+//! Under a Controller the term is the master epoch, a learner sets the highest bit of its version, and there is one more frame:
+//!   master -> slave    -1 i32 | offset i64 | 0 i32                 consumers may see the log up to there
 //! ```
 //!
 //! Source: `DefaultHAClient`, `DefaultHAConnection`; reference/ha.md section 1. A Java master takes the greeting for an offset
@@ -31,6 +33,12 @@ pub const VERSION: u16 = 1;
 
 /// Version of the greetings between members of a DLedger group.
 pub const VERSION_WITH_TERM: u16 = 2;
+
+/// Version of the greeting of a learner under a Controller; it has a term, too.
+pub const VERSION_OF_LEARNER: u16 = VERSION_WITH_TERM | 0x8000;
+
+/// In the place of an epoch: the frame says up to where the log is confirmed.
+const CONFIRMS: i32 = -1;
 
 /// Bytes of a slave's greeting.
 pub const HELLO_BYTES: usize = 24;
@@ -174,6 +182,20 @@ impl Hello {
         bytes
     }
 
+    /// As bytes, of a replica that is never to be elected.
+    #[must_use]
+    pub fn encode_as_learner(self) -> Vec<u8> {
+        let mut bytes = self.encode();
+        bytes[4..6].copy_from_slice(&VERSION_OF_LEARNER.to_be_bytes());
+        bytes
+    }
+
+    /// Whether the first bytes are those of a learner.
+    #[must_use]
+    pub fn is_of_learner(bytes: &[u8; HELLO_BYTES]) -> bool {
+        bytes[4..6] == VERSION_OF_LEARNER.to_be_bytes()
+    }
+
     /// Whether [`HELLO_TERM_BYTES`] follow the first bytes, which begin with [`GREETING`].
     ///
     /// # Errors
@@ -280,6 +302,18 @@ impl Report {
 }
 
 impl Head {
+    /// The frame that says up to where consumers may see the log.
+    #[must_use]
+    pub fn confirming(end: PhysicalOffset) -> Head {
+        Head { epoch: CONFIRMS, at: end, length: 0 }
+    }
+
+    /// What it confirms, if it is such a frame.
+    #[must_use]
+    pub fn confirms(self) -> Option<PhysicalOffset> {
+        (self == Head::confirming(self.at)).then_some(self.at)
+    }
+
     /// Appends it to `out`.
     pub fn encode(self, dialect: Dialect, out: &mut Vec<u8>) {
         if dialect == Dialect::Ours {
@@ -321,7 +355,7 @@ fn check_greeting(bytes: &[u8]) -> Result<bool, FrameError> {
     }
     match u16::from_be_bytes([bytes[4], bytes[5]]) {
         VERSION => Ok(false),
-        VERSION_WITH_TERM => Ok(true),
+        VERSION_WITH_TERM | VERSION_OF_LEARNER => Ok(true),
         other => Err(FrameError::Version(other)),
     }
 }

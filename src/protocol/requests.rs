@@ -223,6 +223,7 @@ table! {
         GET_BROKER_HA_STATUS                     | Control | Nothing;
         RESET_MASTER_FLUSH_OFFSET                | Control | Nothing;
         GET_BROKER_EPOCH_CACHE                   | Control | Nothing;
+        NOTIFY_BROKER_ROLE_CHANGED               | Control | Nothing;
     }
 }
 
@@ -345,8 +346,6 @@ mod tests {
             GET_LITE_GROUP_INFO,
             TRIGGER_LITE_DISPATCH,
         ],
-        // The Controller.
-        &[NOTIFY_BROKER_ROLE_CHANGED],
         // Access.
         &[
             AUTH_CREATE_USER,

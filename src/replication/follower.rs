@@ -129,7 +129,8 @@ impl Follower {
         self.refused = log.refused;
         self.next = (log.end.0 > 0).then_some(log.end);
         self.epoch = log.epochs.newest().map_or(0, |epoch| epoch.number);
-        Hello { broker: self.broker, end: self.asks_from(log), port: self.options.port, term: self.term }
+        let broker = log.controlled.map_or(self.broker, |controlled| controlled.id);
+        Hello { broker, end: self.asks_from(log), port: self.options.port, term: self.term }
     }
 
     /// Where a Java leader is to begin: never in a file before the newest, which it may have deleted.
@@ -190,6 +191,9 @@ impl Follower {
     /// Why the link must be closed.
     pub fn frame(&mut self, now: Moment, head: &Head) -> Result<(), Closed> {
         self.last_heard = now;
+        if head.confirms().is_some() {
+            return Ok(());
+        }
         if let Some(expected) = self.next
             && head.at != expected
         {
@@ -299,6 +303,7 @@ mod tests {
             heard: None,
             leads: true,
             term: None,
+            controlled: None,
         }
     }
 

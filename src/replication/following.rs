@@ -162,7 +162,13 @@ impl<T> Following<T> {
     }
 
     async fn follow(&mut self, follower: &mut Follower, leader: &Leader) -> Result<std::convert::Infallible, Ended> {
-        let (link, dialect, reign) = self.connect(follower, leader).await?;
+        // A leader that was replaced may never answer.
+        let mut log = self.log.clone();
+        let replaced = async move { log.wait_for(|log| log.term != leader.term).await.is_ok() };
+        let (link, dialect, reign) = tokio::select! {
+            connected = self.connect(follower, leader) => connected?,
+            true = replaced => return Err(Ended::Moved),
+        };
         self.tell(Incoming::Following { leader: leader.name().to_owned(), dialect, reign }).await?;
         self.receive(follower, leader, link).await
     }
@@ -186,8 +192,10 @@ impl<T> Following<T> {
         let mut stream = connecting.await.map_err(|_| Ended::Timeout)?.map_err(LinkError::from)?;
         let state = self.log.borrow_and_update().clone();
         let hello = follower.connected(self.now(), &state);
+        let is_learner = state.controlled.is_some_and(|controlled| controlled.is_learner);
+        let hello = if is_learner { hello.encode_as_learner() } else { hello.encode() };
         let silence = Duration::from_millis(self.options.housekeeping.unsigned_abs());
-        let greeted = tokio::time::timeout(silence, tcp::greet(&mut stream, hello)).await;
+        let greeted = tokio::time::timeout(silence, tcp::greet(&mut stream, &hello)).await;
         let answered = greeted.map_err(|_| Closed::Silent { millis: self.options.housekeeping })??;
         let (dialect, buffer, reign) = match answered {
             Answered::Ours(welcome) => {
@@ -268,9 +276,10 @@ impl<T> Following<T> {
                     let frame = frame?;
                     follower.frame(self.now(), &frame.head)?;
                     let (epoch, at) = (frame.head.epoch, frame.head.at);
-                    let news = match frame.body.is_empty() {
-                        true => Incoming::Heard,
-                        false => Incoming::Received { epoch, at, bytes: frame.body, term: leader.term },
+                    let news = match leader.term.zip(frame.head.confirms()) {
+                        Some((term, end)) => Incoming::Confirmed { term, end },
+                        None if frame.body.is_empty() => Incoming::Heard,
+                        None => Incoming::Received { epoch, at, bytes: frame.body, term: leader.term },
                     };
                     self.tell(news).await?;
                 }

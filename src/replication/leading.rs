@@ -159,7 +159,7 @@ impl Leading {
                 return self.turn_away(remote, &Closed::Term { link: None, now: None });
             }
             Introduction::Java(report) => (Dialect::Java, Replica::Host(remote.ip()), None, Some(report)),
-            Introduction::Ours(hello) => {
+            Introduction::Ours(hello) | Introduction::Learner(hello) => {
                 self.greeted(hello, remote.ip()).await;
                 let welcome = match self.welcome(hello) {
                     Ok(welcome) => welcome.encode(),
@@ -168,7 +168,9 @@ impl Leading {
                 if let Err(error) = tokio::io::AsyncWriteExt::write_all(&mut writer, &welcome).await {
                     return self.turn_away(remote, &error);
                 }
-                (Dialect::Ours, Replica::Broker(hello.broker), hello.term, None)
+                let replica =
+                    if introduction == Introduction::Ours(hello) { Replica::Broker } else { Replica::Learner };
+                (Dialect::Ours, replica(hello.broker), hello.term, None)
             }
         };
         let reports = Reports::Tcp(tcp::ReportSource::new(reader, dialect));
@@ -307,6 +309,11 @@ impl Running<'_> {
         loop {
             let now = self.leading.now();
             let state = log.borrow_and_update().clone();
+            if frames.is_idle()
+                && let Some(head) = self.sender.confirmation(now, &state)
+            {
+                frames.put(Frame { head, body: Bytes::new() });
+            }
             let until = match self.sender.step(now, &state)? {
                 Step::Wait { until } => until,
                 step if frames.is_idle() => {

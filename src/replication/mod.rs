@@ -10,9 +10,9 @@
 //!
 //! The log is a row of bytes with a list of [`epochs`]. A follower fetches from its end, after it has cut back to the newest
 //! epoch it has in common with its leader, appends, and reports its end. Which leader, and when bytes count as confirmed, is for
-//! others to say: configuration here, later a Controller or Raft.
+//! others to say: the configuration, a Controller or Raft.
 //!
-//! Within a DLedger group a link belongs to one term, which both ends have greeted with: it ends when one of them is in another, and what
+//! Within a DLedger group and under a Controller a link belongs to one term, which both ends have greeted with: it ends when one of them is in another, and what
 //! it still carries counts for nothing.
 //!
 //! Invariants: a follower appends only at its end; it reports only what it has appended and, with SYNC_FLUSH, synced, of an
@@ -110,6 +110,13 @@ pub enum Incoming {
         to: PhysicalOffset,
         /// The term of the link, within a DLedger group.
         term: Option<Term>,
+    },
+    /// The master that a Controller has elected says what consumers may see.
+    Confirmed {
+        /// The term of the link.
+        term: Term,
+        /// Everything below.
+        end: PhysicalOffset,
     },
     /// The leader lives and has nothing to send.
     Heard,

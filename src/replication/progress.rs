@@ -29,6 +29,8 @@ pub struct SessionId(pub u64);
 pub enum Replica {
     /// A broker of ours, by its id within the group.
     Broker(BrokerId),
+    /// A broker under a Controller that nobody waits for (`asyncLearner`).
+    Learner(BrokerId),
     /// Java slaves of one host.
     Host(IpAddr),
 }
@@ -38,7 +40,7 @@ impl Replica {
     #[must_use]
     pub fn name(&self) -> String {
         match self {
-            Replica::Broker(id) => id.to_string(),
+            Replica::Broker(id) | Replica::Learner(id) => id.to_string(),
             Replica::Host(host) => host.to_string(),
         }
     }
@@ -67,7 +69,7 @@ impl Session {
     pub fn name(&self) -> String {
         match (self.remote, self.replica) {
             (Some(remote), _) => remote.to_string(),
-            (None, Replica::Broker(id)) => format!("broker {id} of this process"),
+            (None, Replica::Broker(id) | Replica::Learner(id)) => format!("broker {id} of this process"),
             (None, Replica::Host(host)) => host.to_string(),
         }
     }
@@ -116,7 +118,7 @@ impl Progress {
         for session in self.sessions.values() {
             let held = replicas.entry(session.replica).or_insert(session.acknowledged);
             *held = match session.replica {
-                Replica::Broker(_) => session.acknowledged.max(*held),
+                Replica::Broker(_) | Replica::Learner(_) => session.acknowledged.max(*held),
                 // Only the newest of a host's links is known to belong to a slave that lives, and it comes last.
                 Replica::Host(_) => session.acknowledged,
             };

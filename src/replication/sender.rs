@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 use super::epochs::Epochs;
 use super::rate::Rate;
-use crate::protocol::ha::{Dialect, Report};
-use crate::protocol::ids::{Moment, PhysicalOffset};
+use crate::protocol::ha::{Dialect, Head, Report};
+use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset};
 use crate::protocol::raft::Term;
 
 /// How a link behaves (`haSendHeartbeatInterval`, `haHousekeepingInterval`, `haTransferBatchSize`, `maxHaTransferByteInSecond`).
@@ -53,9 +53,27 @@ pub struct LogState {
     pub heard: Option<u64>,
     /// Whether followers are let in: not by a leader that still looks for what only they have.
     pub leads: bool,
-    /// The present term, within a DLedger group.
+    /// The present term within a DLedger group, the master epoch under a Controller.
     pub term: Option<Term>,
+    /// Under a Controller.
+    pub controlled: Option<Controlled>,
 }
+
+/// What the links of a broker under a Controller have to know besides.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Controlled {
+    /// The id that the Controller has given it.
+    pub id: BrokerId,
+    /// Up to where consumers may see the log.
+    pub confirmed: PhysicalOffset,
+    /// `asyncLearner`.
+    pub is_learner: bool,
+    /// The master that it follows is Java's.
+    pub master_is_java: bool,
+}
+
+/// A slave is told at most this often what is confirmed: a frame for each message would double its work.
+const CONFIRM_MILLIS: i64 = 10;
 
 /// Why a link is closed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -181,6 +199,8 @@ pub struct Sender {
     last_sent: Moment,
     last_heard: Moment,
     rate: Rate,
+    /// What the follower was last told to be confirmed, and when.
+    confirmed: (PhysicalOffset, Moment),
 }
 
 impl Sender {
@@ -196,6 +216,7 @@ impl Sender {
             last_sent: now,
             last_heard: now,
             rate: Rate::default(),
+            confirmed: (PhysicalOffset(0), now),
         }
     }
 
@@ -295,10 +316,26 @@ impl Sender {
             return Ok(Step::Heartbeat { epoch, at: next });
         }
         let mut until = heartbeat.min(deadline);
+        if self.unconfirmed(log).is_some() {
+            until = until.min(self.confirmed.1.plus(CONFIRM_MILLIS));
+        }
         if next < log.end {
             until = until.min(self.rate.next_second());
         }
         Ok(Step::Wait { until })
+    }
+
+    /// What is confirmed of the bytes that were sent, if the follower does not know yet.
+    fn unconfirmed(&self, log: &LogState) -> Option<PhysicalOffset> {
+        let end = log.controlled?.confirmed.min(self.next?);
+        (self.dialect == Dialect::Ours && log.term == self.term && end > self.confirmed.0).then_some(end)
+    }
+
+    /// The frame that tells it, if that goes out now.
+    pub fn confirmation(&mut self, now: Moment, log: &LogState) -> Option<Head> {
+        let end = self.unconfirmed(log).filter(|_| now.since(self.confirmed.1) >= CONFIRM_MILLIS)?;
+        self.confirmed = (end, now);
+        Some(Head::confirming(end))
     }
 
     /// Bytes that may go out in the second that is running.
@@ -338,6 +375,7 @@ mod tests {
             heard: None,
             leads: true,
             term: None,
+            controlled: None,
         }
     }
 

@@ -101,7 +101,7 @@ impl Store {
             return Err(AppendError::CutOutside { to, first, end });
         }
         let committed = self.committed();
-        if to < committed {
+        if to < committed && !self.shared.options.revocable_commits {
             return Err(AppendError::CutCommitted { to, committed });
         }
         self.restart_stream();
@@ -158,6 +158,9 @@ impl Store {
     pub(super) fn cut_done(&mut self, done: &CutDone, events: &mut Vec<Event>) {
         (self.cut, self.ends_known) = (None, None);
         self.writer.cut_back(done.end);
+        if self.shared.options.revocable_commits {
+            self.flush.revoke(done.end);
+        }
         self.flush.cut_back(done.end);
         self.follow.cut_back(done.end);
         self.upkeep.cut_back(done);

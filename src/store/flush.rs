@@ -81,6 +81,13 @@ impl Flush {
         }
     }
 
+    /// Nothing from there on counts as committed any more.
+    pub(super) fn revoke(&mut self, from: PhysicalOffset) {
+        if let Some(agreed) = &mut self.agreed {
+            agreed.committed = agreed.committed.min(from);
+        }
+    }
+
     /// What is below is never cut away; the beginning for a log that belongs to no group.
     pub(super) fn committed(&self) -> PhysicalOffset {
         self.agreed.map_or(PhysicalOffset(0), |agreed| agreed.committed)

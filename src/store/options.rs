@@ -22,6 +22,8 @@ pub struct Options {
     /// For the log of a group that commits what it holds: nothing above what is committed is dispatched, not even by recovery, but for what
     /// was shown before.
     pub commits: Option<Commits>,
+    /// What is committed may be cut away all the same: a Controller may elect a replica that lacks it.
+    pub revocable_commits: bool,
     /// It copies another log from the beginning: none of its own need be there, whatever its queues say.
     pub copies_anew: bool,
     /// Whose it is, and a random number that names the copy if it is new; none for a store that is nobody's yet.
@@ -47,6 +49,7 @@ impl Options {
             physical_memory_bytes: PHYSICAL_MEMORY_BYTES,
             open_files_max: STORE_FILES,
             commits: None,
+            revocable_commits: false,
             copies_anew: false,
             owner: None,
         }

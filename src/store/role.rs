@@ -63,6 +63,11 @@ impl Store {
         self.is_leading()
     }
 
+    /// Has the log synced, with ASYNC_FLUSH without waiting for its interval.
+    pub fn sync_soon(&mut self) {
+        self.flush.want();
+    }
+
     /// Whether [`Store::append`] takes messages, as far as that depends on the role.
     #[must_use]
     pub fn is_leading(&self) -> bool {

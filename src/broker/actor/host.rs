@@ -71,6 +71,8 @@ impl Host for Shell {
             Action::Present(presence) => drop(self.parts.presence.send_replace(presence)),
             Action::Follow(upstream) => self.follow_leader(upstream),
             Action::FollowMember { term, leader, requests } => self.follow_member(core, term, leader, requests),
+            Action::FollowMaster { term, master } => self.follow_master(term, master),
+            Action::SaveReplicaFile { file, path, content } => self.save_replica_file(file, path, content),
             Action::SaveState { hard } => self.save_state(hard),
             Action::Post { to, message } => self.post(core, to, message),
             Action::CallMember { address, command, timeout_millis, then } => {
@@ -89,6 +91,7 @@ impl Host for Shell {
             | Action::DeleteTopic { .. }
             | Action::Clean(_)
             | Action::FollowLog
+            | Action::SyncLog
             | Action::Commit { .. }
             | Action::LearnEnds { .. }
             | Action::ForgetEnds

@@ -52,7 +52,7 @@ impl Shell {
         self.write(move |disk| write(disk).map_err(|error| error.to_string()), then);
     }
 
-    fn write(
+    pub(super) fn write(
         &mut self,
         write: impl FnOnce(&dyn Disk) -> Result<(), String> + Send + 'static,
         then: impl FnOnce(Result<(), String>) -> Event + Send + 'static,

@@ -12,6 +12,7 @@
 
 mod calls;
 mod connections;
+mod controlled;
 mod crowd;
 mod ending;
 mod group;
@@ -32,7 +33,7 @@ use std::time::Duration;
 use hashbrown::HashMap;
 use tokio::sync::watch;
 
-use crate::env::mailbox::{Receiver, Sender};
+use crate::env::mailbox::{Receiver, Sender, oneshot};
 use crate::env::{Device, Env, Job, Share};
 use crate::protocol::ids::{Moment, Now};
 use crate::protocol::raft::Envelope;
@@ -53,6 +54,7 @@ use self::turn::{TURN_REQUESTS, Turn};
 use super::action::{Announcement, RequestId};
 use super::catch_up::Copying;
 use super::consumption::pending_pulls::Pull;
+use super::controlled::ReplicaStatus;
 use super::core;
 use super::escape::Escaped;
 use super::event::{Event, Pulled};
@@ -125,6 +127,7 @@ pub(super) struct Parts {
     /// Whom the log of a member follows.
     pub(super) leader: watch::Sender<Leader>,
     pub(super) raft_status: watch::Sender<Option<RaftStatus>>,
+    pub(super) replica_status: watch::Sender<Option<ReplicaStatus>>,
     /// How far a copy is.
     pub(super) copying: watch::Sender<Option<Copying>>,
     pub(super) state_file: PathBuf,
@@ -162,6 +165,8 @@ struct Shell {
     /// What the container knows of this copy.
     copying: Option<Copying>,
     followed: Followed,
+    /// Who waits for a master to hand over.
+    handing_over: Option<oneshot::Sender<()>>,
     day: i64,
     day_known: Option<Moment>,
 }
@@ -185,6 +190,7 @@ impl Actor {
             turn: Turn::default(),
             quiet: Quiet::default(),
             followed: Followed::default(),
+            handing_over: None,
             parts,
             slots: HashMap::new(),
             connections: HashMap::new(),
@@ -295,12 +301,17 @@ impl Actor {
         self.shell.publish(&self.machine);
         self.shell.tell_copying(&mut self.machine.core);
         self.shell.tell_raft_status(&self.machine.core);
+        self.shell.tell_replica_status(&self.machine.core);
         self.shell.quiet.end();
     }
 
     fn control(&mut self, control: Control) {
         match control {
             Control::Stop(_) => unreachable!("a stop ends the loop"),
+            Control::HandOver(done) => {
+                self.machine.core.hand_over(self.shell.now());
+                self.shell.handing_over = Some(done);
+            }
             Control::Snapshot(answer) => {
                 let (snapshot, cursor) = self.machine.core.snapshot(self.shell.now());
                 let (pairs, readers) = (self.machine.core.pairs(), self.shell.parts.readers.clone());

@@ -104,6 +104,7 @@ pub(super) fn ends_write(event: &Event) -> bool {
             | Event::ConfigWritten { .. }
             | Event::EpochsSaved { .. }
             | Event::SlavesSaved { .. }
+            | Event::ReplicaFileSaved { .. }
             | Event::Raft(raft::Event::Saved { .. } | raft::Event::SaveFailed { .. })
     )
 }

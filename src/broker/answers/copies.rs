@@ -69,11 +69,15 @@ pub struct Copies<K, T> {
     watches: Vec<Watch<K>>,
     slaves: OrderedMap<BrokerId, Slave>,
     waiting: Vec<Waiting<T>>,
+    /// Under a Controller: the slaves that may be elected. No others are waited for.
+    counted: Option<Vec<BrokerId>>,
+    /// The tables of a master when it began to hand over.
+    last: Option<Revisions>,
 }
 
 impl<K, T> Default for Copies<K, T> {
     fn default() -> Self {
-        Copies { watches: Vec::new(), slaves: OrderedMap::new(), waiting: Vec::new() }
+        Copies { watches: Vec::new(), slaves: OrderedMap::new(), waiting: Vec::new(), counted: None, last: None }
     }
 }
 
@@ -115,13 +119,57 @@ impl<K: Copy, T> Copies<K, T> {
         if slaves == 0 {
             return true;
         }
-        let attached = self.slaves.values().filter(|slave| now.since(slave.heard) < ATTACHED_MILLIS);
+
         let (mut count, mut have) = (0, 0);
-        for slave in attached {
+        for slave in self.attached(now) {
             count += 1;
             have += usize::from(slave.has.covers(revisions));
         }
         have >= slaves.min(count)
+    }
+
+    fn attached(&self, now: Moment) -> impl Iterator<Item = &Slave> {
+        let counted = self.slaves.iter().filter(|(id, _)| self.counted.as_ref().is_none_or(|ids| ids.contains(id)));
+        counted.map(|(_, slave)| slave).filter(move |slave| now.since(slave.heard) < ATTACHED_MILLIS)
+    }
+
+    /// From now on only these slaves are waited for.
+    pub fn count_only(&mut self, slaves: impl Iterator<Item = BrokerId>) {
+        let counted = self.counted.get_or_insert_default();
+        counted.clear();
+        counted.extend(slaves);
+    }
+
+    /// A slave of ours is about to watch: until then it counts as one that has nothing.
+    pub fn expect_watch(&mut self, now: Moment, slave: BrokerId) {
+        if self.slaves.len() < WATCHES_MAX {
+            self.slaves
+                .entry(slave)
+                .or_insert(Slave { has: Revisions::default(), heard: now, told: Moment(i64::MIN) })
+                .heard = now;
+        }
+    }
+
+    /// Whether a slave is known not to have these topics and groups.
+    #[must_use]
+    pub fn lacks(&self, now: Moment, slave: BrokerId, revisions: Revisions) -> bool {
+        self.slaves
+            .get(&slave)
+            .is_some_and(|slave| now.since(slave.heard) < ATTACHED_MILLIS && !slave.has.covers(revisions))
+    }
+
+    /// Whether the slaves of a master that hands over have its tables, offsets too, as they were when this was first asked.
+    pub fn have_last(&mut self, now: Moment, current: Revisions) -> bool {
+        let last = *self.last.get_or_insert(current);
+        let has_offsets =
+            |has: Revisions| has.consumer_offsets >= last.consumer_offsets && has.delay_offsets >= last.delay_offsets;
+        self.waiting.is_empty() && self.attached(now).all(|slave| slave.has.covers(last) && has_offsets(slave.has))
+    }
+
+    /// The master is none any more: the answers that have waited in vain.
+    pub fn abandon(&mut self) -> Vec<T> {
+        (self.counted, self.last) = (Some(Vec::new()), None);
+        std::mem::take(&mut self.waiting).into_iter().map(|waiting| waiting.waiting).collect()
     }
 
     /// An answer that waits until so many slaves have these topics and groups.

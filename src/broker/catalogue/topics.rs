@@ -280,6 +280,17 @@ impl Topics {
         raised
     }
 
+    /// The table is that of the master of this epoch: NameServers prefer it to that of an earlier one.
+    pub fn lead(&mut self, now: Millis, epoch: i64) {
+        (self.follows, self.history.version.state_version) = (false, epoch);
+        self.changed(now);
+    }
+
+    /// The table is a slave's again.
+    pub fn follow(&mut self) {
+        self.follows = true;
+    }
+
     /// The broker's rights changed: NameServers have to be told, with a new version.
     pub fn touch(&mut self, now: Millis) {
         self.changed(now);

@@ -1,18 +1,19 @@
 //! Who decides what this broker is, and what the brokers of its name have of each other's logs.
 //!
 //! ```text
-//! decides:  the configuration, with role/ while it joins or acts      or its DLedger group, with quorum/ and raft/
+//! decides:  the configuration, with role/ while it joins or acts      or its DLedger group, with quorum/ and raft/      or a Controller, with controlled/
 //! is now:   `Turn::role` and `Turn::identity`, which nobody else writes
 //! ```
 //!
 //! Must not know: clients, topics, offsets, delay levels, who waits for an answer.
 
 use super::catch_up::CatchUp;
+use super::controlled::Replica;
 use super::queue_ends::Ends;
 use super::raft::leaving::Leaving;
 use super::replicas::Replicas;
 use super::role::Part;
-use crate::protocol::ids::Moment;
+use crate::protocol::ids::{Moment, PhysicalOffset};
 use crate::quorum::ReplicatedLog;
 
 /// A broker among those of its name.
@@ -22,6 +23,8 @@ pub struct Leadership {
     pub(super) part: Part,
     /// The log among its copies; with a member when a DLedger group decides who leads.
     pub(super) log: ReplicatedLog,
+    /// Its part under a Controller.
+    pub(super) replica: Option<Box<Replica>>,
     /// What the others of this broker's name are doing.
     pub(super) replicas: Replicas,
     /// Whether a copy has all there is to copy.
@@ -32,4 +35,15 @@ pub struct Leadership {
     pub(super) offsets_at: Moment,
     /// A member whose broker is to stop.
     pub(super) leaving: Option<Leaving>,
+}
+
+impl Leadership {
+    /// Up to where so many of the followers that count hold the log.
+    pub(super) fn held_by(&self, followers: usize) -> PhysicalOffset {
+        let held = match &self.replica {
+            Some(replica) => replica.held_by(followers),
+            None => self.log.progress.held_by(followers),
+        };
+        held.unwrap_or_default()
+    }
 }

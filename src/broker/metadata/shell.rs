@@ -65,7 +65,8 @@ impl Follower {
     /// Asks one master for its tables; ends with the actor.
     async fn follow(&self, master: Option<&str>) {
         let Some(master) = master else { return std::future::pending().await };
-        let mut plan = Plan::new(self.id, self.clock.monotonic());
+        let id = self.log.borrow().controlled.map_or(self.id, |controlled| controlled.id);
+        let mut plan = Plan::new(id, self.clock.monotonic());
         let (mut watch, mut log, mut lost) = (None, self.log.clone(), 0);
         loop {
             if log.wait_for(|log| is_copied(log, lost)).await.is_err() {
@@ -112,7 +113,7 @@ impl Follower {
 /// Whether the log is a copy of the master's, and something was heard of it since an answer did not come. A master that is back may have
 /// another disk than before: its tables are those of this slave only when the logs agree. Members of a DLedger group know by terms.
 fn is_copied(log: &LogState, lost: u64) -> bool {
-    log.term.is_some() || log.heard.is_some_and(|heard| heard > lost)
+    log.term.is_some() && log.controlled.is_none() || log.heard.is_some_and(|heard| heard > lost)
 }
 
 /// How much was heard of the log when an answer did not come.

@@ -57,6 +57,9 @@ impl Core {
     pub(in crate::broker) fn elapse(&mut self, now: Now) -> Millis {
         self.turn.time = now;
         self.leadership.log.elapse(now.steady);
+        if let Some(replica) = &mut self.leadership.replica {
+            replica.elapse(now.steady);
+        }
         now.wall
     }
 
@@ -107,11 +110,7 @@ impl Core {
                     self.leadership.replicas.following = None;
                     actions.push(Action::FollowMember { term, leader, requests: None });
                 }
-                Effect::Mark { term, text } => {
-                    let message = system_message(MARKER_TOPIC, now, self.turn.store_host(), String::new(), text.into());
-                    let messages = Append { messages: smallvec![message] };
-                    actions.push(Action::Append { messages, then: AfterAppend::Marker { term } });
-                }
+                Effect::Mark { term, text } => actions.push(self.marker(term, text)),
                 Effect::Leads { term } => self.lead_group(now, term, actions),
                 Effect::Members { membership } => {
                     tracing::info!(broker = %self.turn.identity, ?membership, "the members of the group have changed");
@@ -121,8 +120,20 @@ impl Core {
         }
     }
 
+    /// Appends the first record of a term.
+    pub(in crate::broker) fn marker(&self, term: Term, text: String) -> Action {
+        let message =
+            system_message(MARKER_TOPIC, self.turn.time.wall, self.turn.store_host(), String::new(), text.into());
+        Action::Append { messages: Append { messages: smallvec![message] }, then: AfterAppend::Marker { term } }
+    }
+
     /// Leads no more: whoever waits is told, and nothing of this time is given out as if it were the group's.
-    fn step_down(&mut self, now: Millis, (term, has_led): (Term, bool), actions: &mut Vec<Action>) {
+    pub(in crate::broker) fn step_down(
+        &mut self,
+        now: Millis,
+        (term, has_led): (Term, bool),
+        actions: &mut Vec<Action>,
+    ) {
         actions.push(Action::FollowLog);
         self.forget_changes(now);
         self.refuse_waiting(&self.not_leader(), actions);
@@ -135,7 +146,7 @@ impl Core {
         self.clients.locks.clear();
         self.schedule.delays.restart();
         let (role, id) = first_role(&self.turn.config);
-        self.turn.becomes(role, id);
+        self.turn.becomes(role, self.replica().and_then(|replica| replica.id()).unwrap_or(id));
         actions.push(Action::Announce);
     }
 
@@ -154,11 +165,13 @@ impl Core {
     }
 
     /// A master from now on, with the tables that the members have agreed on.
-    fn lead_group(&mut self, now: Millis, term: Term, actions: &mut Vec<Action>) {
+    pub(in crate::broker) fn lead_group(&mut self, now: Millis, term: Term, actions: &mut Vec<Action>) {
         self.turn.becomes(Role::SyncMaster, BrokerId::MASTER);
         tracing::info!(broker = %self.turn.identity, %term, "leads its group");
-        self.inherit_topics(now);
-        self.consumption.offsets.log_changes(true);
+        if self.in_group().is_some() {
+            self.inherit_topics(now);
+            self.consumption.offsets.log_changes(true);
+        }
         self.schedule.delays.restart();
         self.resume_delays();
         actions.push(Action::Announce);
@@ -199,6 +212,9 @@ impl Core {
         end: PhysicalOffset,
         actions: &mut Vec<Action>,
     ) {
+        if let Some(replica) = &mut self.leadership.replica {
+            replica.compared(term, end);
+        }
         self.raft_event(now, Event::Following { term, end }, actions);
     }
 
@@ -223,6 +239,9 @@ impl Core {
     /// Whether what a link brings belongs into the log: a link of the present term, within a DLedger group.
     #[must_use]
     pub fn follows_in(&self, link: Option<Term>) -> bool {
+        if let Some(replica) = self.replica() {
+            return link.is_some_and(|term| replica.follows_in(term));
+        }
         match (&self.leadership.log.member, link) {
             (None, None) => true,
             (Some(member), Some(term)) => member.follows_in(term),
@@ -231,7 +250,7 @@ impl Core {
     }
 
     /// The group has everything below.
-    fn committed(&mut self, end: PhysicalOffset, actions: &mut Vec<Action>) {
+    pub(in crate::broker) fn committed(&mut self, end: PhysicalOffset, actions: &mut Vec<Action>) {
         actions.push(Action::Commit { end });
         self.log_is_safer(Safer::Committed(end), actions);
         self.schedule.delays.flushed(end);
@@ -241,16 +260,20 @@ impl Core {
     pub(in crate::broker) fn as_led(&self, result: Result<Appended, AppendError>) -> Result<Appended, Error> {
         match &self.leadership.log.member {
             Some(member) if !member.leads() => Err(self.not_leader()),
+            None if self.replica().is_some_and(|replica| !replica.leads()) => Err(self.not_leader()),
             _ => result.map_err(Error::Append),
         }
     }
 
     /// Refuses what only a leader may do that is sure to be the only one.
     pub(in crate::broker) fn check_member(&self, needs: Needs) -> Result<(), Error> {
-        let Some(member) = &self.leadership.log.member else { return Ok(()) };
         if !matches!(needs, Needs::Write | Needs::GiveBack | Needs::Tables | Needs::Lock) {
             return Ok(());
         }
+        if self.is_fenced() {
+            return Err(self.not_leader());
+        }
+        let Some(member) = &self.leadership.log.member else { return Ok(()) };
         if !(member.is_sure_to_lead()) {
             return Err(self.not_leader());
         }
@@ -265,6 +288,9 @@ impl Core {
 
     /// Who leads instead, as far as known.
     pub(in crate::broker) fn not_leader(&self) -> Error {
+        if let Some(replica) = self.replica() {
+            return Error::NotMaster { broker: self.turn.identity.name.clone(), status: replica.status().to_string() };
+        }
         let raft_status = self.raft_status();
         Error::NotLeader {
             broker: self.turn.identity.name.clone(),

@@ -29,6 +29,7 @@ impl Core {
             request::GET_BROKER_HA_STATUS => Ok(self.ha_status().into()),
             request::EXCHANGE_BROKER_HA_INFO => Ok(self.exchange_ha_info(command, actions)?.into()),
             request::RESET_MASTER_FLUSH_OFFSET => Ok(self.reset_master_flush_offset(command)?.into()),
+            request::NOTIFY_BROKER_ROLE_CHANGED => Ok(self.role_changed().into()),
             request::GET_BROKER_EPOCH_CACHE => Ok(self.epoch_cache().into()),
             request::GET_BROKER_CONFIG => Ok(self.show_config().into()),
             request::CLEAN_EXPIRED_CONSUMEQUEUE => Ok(self.clean(Cleaning::Queues, actions)),

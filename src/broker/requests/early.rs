@@ -33,7 +33,7 @@ struct Question {
 impl Core {
     /// Whether the question is about the end of a queue that may be another one here than in the group.
     pub(super) fn is_early(&self, needs: Needs, command: &Command) -> bool {
-        if self.leadership.log.member.is_none() {
+        if !self.turn.config.is_elected() {
             return false;
         }
         let is_about_ends = match needs {
@@ -48,6 +48,9 @@ impl Core {
 
     /// Whether the first record of the present term is shown, and with it all that was committed before.
     fn knows_ends(&self) -> bool {
+        if let Some(replica) = self.replica() {
+            return !replica.leads() || replica.shows_all(self.turn.view.dispatched());
+        }
         let Some(member) = &self.leadership.log.member else { return true };
         let (term, leader) = (member.raft_status().term, member.raft_status().leader);
         let is_in_touch = if leader == Some(member.me()) { member.is_sure_to_lead() } else { leader.is_some() };
@@ -90,6 +93,6 @@ impl Core {
 }
 
 fn not_known() -> Error {
-    let reason = "this member of a DLedger group does not know yet what its group has committed, try again";
+    let reason = "this broker does not know yet what its group has committed, try again";
     Error::Busy { reason: reason.to_owned() }
 }

@@ -16,11 +16,12 @@ use super::{ok, ok_json};
 
 impl Core {
     /// A slave asks where its master is, and the master says so; a master that is back says where it is, and its slave goes there.
-    pub(super) fn exchange_ha_info(&self, command: &Command, actions: &mut Vec<Action>) -> Result<Command, Error> {
+    pub(super) fn exchange_ha_info(&mut self, command: &Command, actions: &mut Vec<Action>) -> Result<Command, Error> {
         let mut answer = ok();
+        self.greet_replica(command, &mut answer);
         if self.turn.role != Role::Slave {
             self.encode_ha_info(&mut answer);
-        } else if self.leadership.log.member.is_none() {
+        } else if !self.turn.config.is_elected() {
             self.follow_master(&ExchangeHaInfo::decode(&command.ext)?, actions);
         }
         Ok(answer)

@@ -117,6 +117,9 @@ impl Core {
     /// committed something of its own term, and shows all that is committed. Its queues end later than here, and a consumer that is
     /// further must not be sent back.
     fn may_lag(&self) -> bool {
+        if let Some(replica) = self.replica() {
+            return self.is_fenced() || !replica.shows_all(self.turn.view.dispatched());
+        }
         let Some(member) = &self.leadership.log.member else { return false };
         let committed = member.raft().committed();
         let is_open = self.leadership.log.epoch_log.epochs().newest().is_some_and(|epoch| committed > epoch.start);

@@ -39,7 +39,7 @@ struct Greetings {
 /// Whether a link is that of the member at this address. A Java slave does not say who it is, only where.
 pub(super) fn is_link_of(replica: Replica, member: BrokerId, address: &str) -> bool {
     match replica {
-        Replica::Broker(id) => id == member,
+        Replica::Broker(id) | Replica::Learner(id) => id == member,
         Replica::Host(host) => address.rsplit_once(':').is_some_and(|(at, _)| at == host.to_string()),
     }
 }
@@ -84,7 +84,7 @@ impl Core {
 
     /// A slave has come to the port for the log, and has not followed yet.
     pub(in crate::broker) fn count_greeting(&mut self, slave: BrokerId, end: PhysicalOffset) {
-        if self.turn.is_slave() || self.leadership.part.is_joining() {
+        if self.turn.is_slave() || self.leadership.part.is_joining() || self.replica().is_some() {
             return;
         }
         let own = self.turn.view.log_range().1;
@@ -105,7 +105,7 @@ impl Core {
 
     /// A slave follows this master.
     pub(in crate::broker) fn followed_by(&mut self, replica: Replica) {
-        if !self.turn.is_slave() && self.leadership.log.member.is_none() {
+        if !self.turn.is_slave() && !self.turn.config.is_elected() {
             if let Replica::Broker(slave) = replica {
                 self.leadership.part.slaves.follows(slave);
             }

@@ -31,6 +31,9 @@ impl Core {
     /// Whether the log is to become this broker's own as soon as it can.
     #[must_use]
     pub fn waits_to_lead(&self) -> bool {
+        if let Some(replica) = self.replica() {
+            return replica.waits_to_lead();
+        }
         if let Some(member) = &self.leadership.log.member {
             return member.waits_to_lead();
         }
@@ -39,6 +42,9 @@ impl Core {
 
     /// The log takes messages from here on: a new epoch begins.
     pub fn led(&mut self, end: PhysicalOffset) {
+        if self.replica().is_some() {
+            return self.open_epoch(end);
+        }
         if self.leadership.log.member.is_some() {
             return self.leadership.log.led(end);
         }
@@ -57,6 +63,9 @@ impl Core {
 
     /// Whether followers may have the log.
     pub(in crate::broker) fn lets_followers_in(&self) -> bool {
+        if let Some(replica) = self.replica() {
+            return replica.leads();
+        }
         if let Some(member) = &self.leadership.log.member {
             return member.lets_followers_in();
         }
@@ -126,10 +135,7 @@ impl Core {
             }
         };
         self.remember_source();
-        if self.leadership.part.presence.as_ref() != Some(&presence) {
-            self.leadership.part.presence = Some(presence.clone());
-            actions.push(Action::Present(presence));
-        }
+        self.leadership.part.present(presence, actions);
     }
 
     /// The container shows that two copies of the log differ, and when they do not any more.

@@ -81,6 +81,14 @@ impl Part {
         self.joining.is_some()
     }
 
+    /// Tells the container, if that is news.
+    pub(super) fn present(&mut self, presence: Presence, actions: &mut Vec<Action>) {
+        if self.presence.as_ref() != Some(&presence) {
+            self.presence = Some(presence.clone());
+            actions.push(Action::Present(presence));
+        }
+    }
+
     /// Whether it acts for its master.
     pub(super) fn is_acting(&self) -> bool {
         self.acting
@@ -109,6 +117,9 @@ impl Core {
     /// Whether it takes part.
     #[must_use]
     pub fn presence(&self) -> Presence {
+        if let Some(waits_for) = self.replica().and_then(|replica| replica.waits_for()) {
+            return Presence::Joining { waits_for };
+        }
         match (&self.leadership.part.joining, &self.leadership.part.presence) {
             (None, _) => match &self.leadership.replicas.apart {
                 Some(reason) => Presence::Apart { reason: reason.clone() },
@@ -121,7 +132,9 @@ impl Core {
 
     /// Whether messages that come due leave their delay levels here: at the master, or at the slave that acts for it.
     pub(super) fn delivers(&self) -> bool {
-        !self.leadership.part.is_joining() && (!self.turn.is_slave() || self.leadership.part.is_acting())
+        !self.leadership.part.is_joining()
+            && (!self.turn.is_slave() || self.leadership.part.is_acting())
+            && !self.is_fenced()
     }
 
     /// Whether a consumer that finds nothing here can ask the master.

@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::controller_mode::ControllerMode;
 use super::dledger::{Dledger, Peer};
 use super::group::Group;
 use super::replication::Replication;
@@ -32,6 +33,8 @@ pub struct Broker {
     pub group: Group,
     /// Its part in its DLedger group; none for a broker whose role is configured.
     pub dledger: Option<Dledger>,
+    /// How it deals with its Controllers, if they decide its role; `role` is then what it begins as, a slave.
+    pub controller_mode: Option<ControllerMode>,
     /// Topics and groups that come into being by themselves.
     pub topics: Topics,
     /// When producers are asked about their transactions.
@@ -60,6 +63,18 @@ impl Broker {
     #[must_use]
     pub fn effective(&self) -> BTreeMap<String, String> {
         self.values.effective()
+    }
+
+    /// Whether an election decides its role, of its DLedger group or by a Controller.
+    #[must_use]
+    pub fn is_elected(&self) -> bool {
+        self.dledger.is_some() || self.controller_mode.is_some()
+    }
+
+    /// Where the epochs of its log are.
+    #[must_use]
+    pub fn epoch_file(&self) -> PathBuf {
+        self.controller_mode.as_ref().map_or_else(|| self.store.epoch_file(), |mode| mode.epoch_file.clone())
     }
 
     /// Its name and id, which tell it from the other copies of its messages.
@@ -102,16 +117,18 @@ impl Broker {
     pub(in crate::config) fn from_values(values: Values, origin: Option<PathBuf>) -> Broker {
         let main: u16 = values.number("listenPort");
         let dledger = Dledger::from_values(&values);
+        let controller_mode = ControllerMode::from_values(&values);
         let member = dledger.as_ref().map(|member| BrokerId(member.me.into()));
         let members_port = dledger.as_ref().and_then(Dledger::own).map(Peer::port);
         Broker {
             identity: BrokerIdentity {
                 cluster: values.text("brokerClusterName").to_owned(),
                 name: values.text("brokerName").to_owned(),
-                id: member.unwrap_or_else(|| BrokerId(values.number("brokerId"))),
+                id: member.unwrap_or_else(|| BrokerId(values.number::<i64>("brokerId").max(0))),
             },
             role: match values.text("brokerRole") {
                 _ if dledger.is_some() => Role::Dledger,
+                _ if controller_mode.is_some() => Role::Slave,
                 "SLAVE" => Role::Slave,
                 "SYNC_MASTER" => Role::SyncMaster,
                 _ => Role::AsyncMaster,
@@ -122,6 +139,7 @@ impl Broker {
             replication: Replication::from_values(&values),
             group: Group::from_values(&values),
             dledger,
+            controller_mode,
             topics: Topics::from_values(&values),
             transactions: Transactions::from_values(&values),
             requests: Requests::from_values(&values),

@@ -26,7 +26,7 @@ pub struct Group {
 impl Group {
     pub(super) fn from_values(values: &Values) -> Group {
         Group {
-            acting_master: values.bool("enableSlaveActingMaster"),
+            acting_master: values.bool("enableSlaveActingMaster") && !values.bool("enableControllerMode"),
             skip_pre_online: values.bool("skipPreOnline"),
             remote_escape: values.bool("enableRemoteEscape"),
             strict_lock: values.bool("lockInStrictMode"),

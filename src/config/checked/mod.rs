@@ -4,6 +4,7 @@
 
 mod broker;
 mod container;
+mod controller_mode;
 mod dledger;
 mod group;
 mod replication;
@@ -20,6 +21,7 @@ pub use broker::{
     Addresses, Broker, BrokerLimits, DelayLevels, Ports, Registration, Requests, Role, STORE_FILES, Topics,
 };
 pub use container::{Container, ContainerLimits, ContainerPorts, Controller, Http, LogFile, Namesrv, Proxy};
+pub use controller_mode::ControllerMode;
 pub use dledger::{Dledger, Peer, member};
 pub use group::Group;
 pub use replication::Replication;

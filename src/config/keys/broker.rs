@@ -15,7 +15,7 @@ pub(super) const KEYS: &[Key] = &[
     ),
     Key::new("brokerClusterName", Kind::Name, "DefaultCluster", "Cluster the broker belongs to."),
     Key::required("brokerName", Kind::Name, "Name of the broker, shared by a master and its slaves."),
-    Key::new("brokerId", int(0, i64::MAX), "0", "0 for a master, more for a slave."),
+    Key::new("brokerId", int(-1, i64::MAX), "0", "0 for a master, more for a slave; -1 only with enableControllerMode."),
     Key::new(
         "brokerRole",
         Kind::Words(&["ASYNC_MASTER", "SYNC_MASTER", "SLAVE"]),

@@ -4,7 +4,6 @@ use super::{Refused, Section};
 
 /// Keys whose neglect would lose, hide or expose messages.
 pub(super) const REFUSED: &[Refused] = &[
-    Refused { name: "enableControllerMode", allowed: "false", why: "controller mode is not supported by this version" },
     Refused {
         name: "duplicationEnable",
         allowed: "false",

@@ -3,6 +3,7 @@
 mod broker;
 mod container;
 mod controller;
+mod controller_mode;
 mod dledger;
 mod group;
 mod java;
@@ -65,6 +66,7 @@ impl Section {
                 transactions::KEYS,
                 group::KEYS,
                 dledger::KEYS,
+                controller_mode::KEYS,
             ],
         };
         tables.iter().copied().flatten()

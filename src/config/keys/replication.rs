@@ -18,7 +18,7 @@ pub(super) const KEYS: &[Key] = &[
         "minInSyncReplicas",
         int(1, 1000),
         "1",
-        "Copies below which enableAutoInSyncReplicas does not go, at most inSyncReplicas.",
+        "Copies below which enableAutoInSyncReplicas does not go, at most inSyncReplicas. Under a Controller: the smallest SyncStateSet that takes messages.",
     ),
     Key::new(
         "enableAutoInSyncReplicas",

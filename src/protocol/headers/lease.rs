@@ -46,7 +46,7 @@ header! {
 }
 
 header! {
-    /// Beside the header of 1001.
+    /// Beside the header of 1001; and of 1013, when a replica applies for the id that it has had.
     AlterFence = "AlterFence" {
         /// The set may be the same as before: its new epoch voids the requests that are still on their way.
         fences: bool => "fences" or false,
@@ -55,10 +55,14 @@ header! {
 
 header! {
     /// Beside the header of 906, question and answer, between two replicas of ours.
-    ReplicaGreeting = "ReplicaGreeting" {
+    ReplicaGreeting<'a> = "ReplicaGreeting" {
         /// Who speaks.
         broker_id: BrokerId => "brokerId",
         /// The newest master epoch that it obeys.
         master_epoch: i32 => "masterEpoch",
+        /// Where it takes requests.
+        address: Option<&'a str> => "brokerAddr",
+        /// A master asks the other one not to lead for a moment; in the answer, it will not.
+        promise: bool => "promise" or false,
     }
 }

@@ -49,6 +49,8 @@ pub enum Introduction {
     Java(Report),
     /// A broker of ours.
     Ours(Hello),
+    /// A broker of ours that is never to be elected.
+    Learner(Hello),
 }
 
 /// Waits for the follower's first words.
@@ -67,7 +69,8 @@ pub async fn introduction(reader: &mut ReadHalf) -> Result<Introduction, LinkErr
         false => None,
         true => Some(exactly::<HELLO_TERM_BYTES>(reader).await?),
     };
-    Ok(Introduction::Ours(Hello::decode(&bytes, term)))
+    let hello = Hello::decode(&bytes, term);
+    Ok(if Hello::is_of_learner(&bytes) { Introduction::Learner(hello) } else { Introduction::Ours(hello) })
 }
 
 /// How a leader answered a greeting.
@@ -83,9 +86,9 @@ pub enum Answered {
 ///
 /// # Errors
 /// [`LinkError`] when the link ends before.
-pub async fn greet(stream: &mut Stream, hello: Hello) -> Result<Answered, LinkError> {
+pub async fn greet(stream: &mut Stream, hello: &[u8]) -> Result<Answered, LinkError> {
     // In one write: a Java master takes the last eight bytes of what it reads at once for the offset to begin with.
-    stream.write_all(&hello.encode()).await?;
+    stream.write_all(hello).await?;
     let mut head = [0; WELCOME_BYTES];
     stream.read_exact(&mut head[..4]).await.map_err(ended)?;
     if head[..4] != GREETING.to_be_bytes() {

@@ -1,0 +1,507 @@
+//! The role of a replica, and how it follows what the Controller decides.
+
+use std::sync::Arc;
+
+use super::files::{Identity, ReplicaFile};
+use super::lease::PROMISE_MILLIS;
+use super::master::{Master, Phase};
+use super::session::{Assignment, Heartbeat, News, Session};
+use super::status::{ReplicaRole, ReplicaStatus};
+use super::sync_set::{Ends, Link, SyncSet};
+use super::{Effect, Ids, Question, WHOLE_SET, millis, request};
+use crate::broker::upstream::Upstream;
+use crate::config::{Broker, ControllerMode};
+use crate::protocol::codes::request as code;
+use crate::protocol::command::Command;
+use crate::protocol::headers::broker_admin::ExchangeHaInfo;
+use crate::protocol::headers::lease::{ReplicaGreeting, ReplicaReport};
+use crate::protocol::ids::{BrokerId, Moment, Now, PhysicalOffset};
+use crate::protocol::raft::{LogEnd, Term};
+use crate::replication::ack::NotEnough;
+use crate::replication::sender::Controlled;
+
+/// A slave without a link asks its master again after this long: while that is being promoted, and otherwise.
+const ASK_SOON_MILLIS: i64 = 20;
+const ASK_AGAIN_MILLIS: i64 = 250;
+
+/// A master that is to stop waits no longer for its slaves and for the Controller.
+const LEAVE_MILLIS: i64 = 2_000;
+
+/// What a replica has to know of its broker.
+pub(super) struct Facts<'a> {
+    pub ends: Ends,
+    /// Up to where the log is as safe as the flush mode promises.
+    pub durable: PhysicalOffset,
+    /// The epoch of its last byte.
+    pub last_epoch: Term,
+    /// The newest in its epoch file.
+    pub newest_epoch: Term,
+    pub epochs_saved: bool,
+    pub has_room: bool,
+    pub is_linked: bool,
+    pub links: &'a [Link],
+    /// No producer waits, and the slaves have the tables.
+    pub is_drained: bool,
+}
+
+#[derive(Debug)]
+enum Stage {
+    /// There is no master, or this one has resigned.
+    Waiting,
+    Slave(Slave),
+    Master(Box<Master>),
+}
+
+#[derive(Debug, Default)]
+struct Slave {
+    /// Where the master's log is, and whether it is Java's.
+    source: Option<(String, bool)>,
+    /// When to ask for that, unless it is linked; `None` while a question is under way.
+    asks_at: Option<Moment>,
+    is_linked: bool,
+    /// Where the master's log ended when the link was made.
+    master_end: Option<PhysicalOffset>,
+}
+
+/// A broker under a Controller.
+#[derive(Debug)]
+pub struct Replica {
+    mode: ControllerMode,
+    address: String,
+    min_in_sync: usize,
+    life: i64,
+    now: Moment,
+    session: Session,
+    /// What the Controller has said last.
+    assignment: Option<Assignment>,
+    stage: Stage,
+    has_had_role: bool,
+    in_doubt: bool,
+    /// It does not lead before then.
+    promised_until: Moment,
+    /// What consumers may see.
+    confirmed: PhysicalOffset,
+    /// How far the log is synced, and since when more has waited for that.
+    synced: (PhysicalOffset, Moment),
+    /// It is to stop, then at the latest.
+    leaves_at: Option<Moment>,
+}
+
+impl Replica {
+    /// Of a broker that starts, with what its files say; `seed` tells this life from others.
+    pub(in crate::broker) fn new(
+        (config, mode): (&Broker, &ControllerMode),
+        (identity, in_doubt): (Option<Identity>, bool),
+        now: Moment,
+        seed: u64,
+    ) -> Replica {
+        Replica {
+            mode: mode.clone(),
+            address: config.client_endpoint(),
+            min_in_sync: config.replication.min_in_sync as usize,
+            life: seed.cast_signed(),
+            now,
+            // Its last life may have promised something with its last breath.
+            promised_until: now.plus(if identity.is_some() { PROMISE_MILLIS } else { 0 }),
+            session: Session::new((config, mode), identity, now),
+            assignment: None,
+            stage: Stage::Waiting,
+            has_had_role: false,
+            in_doubt,
+            confirmed: PhysicalOffset(0),
+            synced: (PhysicalOffset(0), now),
+            leaves_at: None,
+        }
+    }
+
+    /// Everything that follows happens then.
+    pub(in crate::broker) fn elapse(&mut self, now: Moment) {
+        self.now = now;
+    }
+
+    pub(super) fn upkeep(&mut self, facts: &Facts<'_>, effects: &mut Vec<Effect>) {
+        let (now, hangs) = (self.now, self.watch_disk(facts.ends, effects));
+        if let Stage::Master(master) = &mut self.stage {
+            // Ours knows whether another one is better off, and asks for it.
+            if hangs && self.session.is_java() && !master.set.agreed().is_empty() {
+                master.hand_over(now);
+            }
+            master.upkeep(now, facts, &self.session, effects);
+            if master.phase == Phase::Leading {
+                self.confirmed = if self.mode.all_ack { master.set.confirmed() } else { facts.ends.written };
+            }
+            if master.has_handed_over(now, facts) {
+                self.enter(Stage::Waiting, effects);
+            }
+        }
+        self.find_master(facts.is_linked, effects);
+        let has_caught_up =
+            matches!(self.stage, Stage::Slave(Slave { master_end: Some(end), .. }) if facts.durable >= end);
+        if self.in_doubt && (has_caught_up || self.leads()) {
+            self.in_doubt = false;
+            effects.push(Effect::Save(ReplicaFile::Doubt, None));
+        }
+        let heartbeat = self.heartbeat(facts, hangs || !facts.has_room);
+        self.session.upkeep(now, heartbeat, effects);
+    }
+
+    fn heartbeat(&self, facts: &Facts<'_>, unfit: bool) -> Heartbeat {
+        let (Term(epoch), is_master) = (self.term(), self.as_master().is_some());
+        let report = ReplicaReport {
+            life: self.life,
+            known_epoch: epoch,
+            spent_epoch: if is_master { epoch - 1 } else { epoch.max(facts.newest_epoch.0) },
+            in_doubt: self.in_doubt,
+            unfit,
+            stopping: self.leaves_at.is_some() && !is_master,
+            learner: self.mode.is_learner,
+        };
+        Heartbeat {
+            report,
+            log: LogEnd { epoch: facts.last_epoch, end: facts.ends.written },
+            confirmed: self.confirmed.min(facts.ends.written),
+            has_resigned: self.is_named() && !is_master,
+            lacks_master: self.assignment.is_some() && self.named().is_none(),
+        }
+    }
+
+    /// Whether the disk hangs. What has waited for one heartbeat timeout is synced, which may take another.
+    fn watch_disk(&mut self, ends: Ends, effects: &mut Vec<Effect>) -> bool {
+        if ends.flushed != self.synced.0 || ends.flushed == ends.written {
+            self.synced = (ends.flushed, self.now);
+        }
+        let (waited, timeout) = (self.now.since(self.synced.1), millis(self.mode.heartbeat_timeout));
+        if waited > timeout {
+            effects.push(Effect::Sync);
+        }
+        waited > 2 * timeout || matches!(self.phase(), Some(Phase::Opening(since)) if self.now.since(since) > timeout)
+    }
+
+    fn find_master(&mut self, is_linked: bool, effects: &mut Vec<Effect>) {
+        let Stage::Slave(slave) = &mut self.stage else { return };
+        slave.is_linked = is_linked;
+        if slave.asks_at.take_if(|at| !is_linked && self.now >= *at).is_some()
+            && let Some((_, address)) = self.named()
+        {
+            let mut command = request(code::EXCHANGE_BROKER_HA_INFO);
+            self.greeting(false).encode(&mut command.ext);
+            effects.push(Effect::Call(address.to_string(), command, Question::Master(self.term())));
+        }
+    }
+
+    fn greeting(&self, promise: bool) -> ReplicaGreeting<'_> {
+        let broker_id = self.id().unwrap_or_default();
+        ReplicaGreeting { broker_id, master_epoch: self.term().0, address: Some(&self.address), promise }
+    }
+
+    /// Another replica of ours asks where the log is, or for a promise; the answer.
+    pub(super) fn greeted(&mut self, other: &ReplicaGreeting<'_>) -> ReplicaGreeting<'_> {
+        let promises = other.promise && other.master_epoch >= self.term().0 && self.as_master().is_none();
+        if promises {
+            self.promised_until = self.now.plus(PROMISE_MILLIS);
+        }
+        if other.master_epoch > self.term().0 {
+            self.hurry();
+        }
+        if let (Stage::Master(master), Some(address)) = (&mut self.stage, other.address) {
+            master.greeted(other.broker_id, address);
+        }
+        self.greeting(promises)
+    }
+
+    /// The Controller has news. It is fetched, not believed: a notice may be of any age.
+    pub(super) fn hurry(&mut self) {
+        self.session.hurry(self.now);
+    }
+
+    pub(super) fn saved(&mut self, file: ReplicaFile, effects: &mut Vec<Effect>) {
+        self.session.saved(file, effects);
+    }
+
+    /// `newest` is the newest epoch of the log.
+    pub(super) fn answered(
+        &mut self,
+        now: Now,
+        (question, answer): (Question, Result<Command, String>),
+        newest: Term,
+        effects: &mut Vec<Effect>,
+    ) {
+        let news = match question {
+            Question::Heartbeat(from, sent) => self.session.heartbeat_answered(now, (from, sent), answer.ok()),
+            Question::Errand(code, from, sent) => {
+                self.session.errand_answered(now, (code, from, sent), answer, effects)
+            }
+            Question::Alter(term) | Question::Master(term) | Question::Promise(term, ..) if term != self.term() => None,
+            _ => return self.answered_in_role(question, answer.ok(), effects),
+        };
+        match news {
+            Some(News::Assigned(assignment)) if assignment.epoch >= self.term() => {
+                self.obey(assignment, newest, effects)
+            }
+            Some(News::Forgotten) => {
+                self.enter(Stage::Waiting, effects);
+                self.assignment = None;
+            }
+            _ => {}
+        }
+    }
+
+    fn answered_in_role(&mut self, question: Question, answer: Option<Command>, effects: &mut Vec<Effect>) {
+        let term = self.term();
+        match (question, &mut self.stage, answer) {
+            (Question::Alter(_), Stage::Master(master), answer) => {
+                master.alter_answered(self.now, answer, self.session.is_java());
+            }
+            (Question::Promise(_, slave, sent), Stage::Master(master), Some(answer)) => {
+                master.promise_answered(slave, sent, &answer);
+            }
+            (Question::Master(_), Stage::Slave(slave), answer) => {
+                let source = answer.as_ref().and_then(|answer| source_in(answer, term));
+                let is_promoting = answer.is_some() && source.is_none();
+                slave.asks_at = Some(self.now.plus(if is_promoting { ASK_SOON_MILLIS } else { ASK_AGAIN_MILLIS }));
+                if source.is_some() {
+                    slave.source = source;
+                    effects.push(Effect::Follow);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn obey(&mut self, assignment: Assignment, newest: Term, effects: &mut Vec<Effect>) {
+        if self.assignment.is_none() || assignment.epoch > self.term() {
+            let (epoch, master) = (assignment.epoch, &assignment.master);
+            tracing::info!(broker = self.session.broker_name(), replica = ?self.id(), %epoch, ?master, "the Controller has decided");
+            let stage = match master {
+                Some((id, _)) if Some(*id) != self.id() => {
+                    Stage::Slave(Slave { asks_at: Some(self.now), ..Slave::default() })
+                }
+                Some((id, _)) if self.accepts(&assignment, newest) => {
+                    let set = SyncSet::new(*id, millis(self.mode.slave_patience), self.min_in_sync);
+                    Stage::Master(Box::new(Master::new(*id, epoch, set)))
+                }
+                _ => Stage::Waiting,
+            };
+            self.enter(stage, effects);
+        }
+        if let Stage::Master(master) = &mut self.stage {
+            master.confirm(self.now, assignment.clone());
+        }
+        self.assignment = Some(assignment);
+    }
+
+    /// Whether this life was elected: an earlier one may have had more in its log, or have written in that epoch.
+    fn accepts(&self, assignment: &Assignment, newest: Term) -> bool {
+        let is_meant = match self.session.is_java() {
+            true => self.assignment.is_some(),
+            false => assignment.master_life == Some(self.life) && assignment.epoch > newest,
+        };
+        is_meant && self.leaves_at.is_none()
+    }
+
+    fn enter(&mut self, stage: Stage, effects: &mut Vec<Effect>) {
+        if self.as_master().is_some() {
+            effects.push(Effect::StepsDown { term: self.term(), has_led: self.leads() });
+        }
+        self.has_had_role |= matches!(stage, Stage::Slave(_));
+        (self.stage, self.confirmed) = (stage, PhysicalOffset(0));
+        effects.push(Effect::Follow);
+    }
+
+    /// The broker is to stop: a master hands over.
+    pub(super) fn leave(&mut self) {
+        self.leaves_at.get_or_insert(self.now.plus(LEAVE_MILLIS));
+        if let Stage::Master(master) = &mut self.stage {
+            master.hand_over(self.now);
+        }
+    }
+
+    /// The broker ends now.
+    pub(super) fn give_up(&mut self, effects: &mut Vec<Effect>) {
+        self.leaves_at = Some(self.now);
+        self.enter(Stage::Waiting, effects);
+    }
+
+    /// Whether a broker that is to stop has nothing more to wait for.
+    #[must_use]
+    pub fn has_left(&self) -> bool {
+        let is_replaced = !self.is_named() || self.as_master().is_none() && self.session.leader().is_none();
+        self.leaves_at.is_some_and(|at| self.now >= at || is_replaced)
+    }
+
+    /// The log is its own from there on.
+    pub(super) fn led(&mut self, start: PhysicalOffset) {
+        if let Stage::Master(master) = &mut self.stage {
+            (master.phase, master.start) = (Phase::Opening(self.now), start);
+        }
+    }
+
+    /// The first record of an epoch was appended; whether it leads because of that.
+    pub(super) fn marked(&mut self, term: Term) -> bool {
+        let is_awaited = term == self.term() && self.phase() == Some(Phase::Marking);
+        if let (true, Stage::Master(master)) = (is_awaited, &mut self.stage) {
+            (master.phase, self.has_had_role) = (Phase::Leading, true);
+        }
+        is_awaited
+    }
+
+    /// The log agrees with the master's, which ended there.
+    pub(in crate::broker) fn compared(&mut self, term: Term, end: PhysicalOffset) {
+        if let (true, Stage::Slave(slave)) = (self.follows_in(term), &mut self.stage) {
+            slave.master_end = Some(end);
+        }
+    }
+
+    /// The master says that consumers may see the log up to there.
+    pub(super) fn confirm(&mut self, end: PhysicalOffset) {
+        self.confirmed = end;
+    }
+
+    pub(in crate::broker) fn next_deadline(&self, written: PhysicalOffset) -> Option<Moment> {
+        let role = match &self.stage {
+            Stage::Waiting => None,
+            Stage::Slave(slave) => slave.asks_at.filter(|_| !slave.is_linked),
+            Stage::Master(master) => master.next_deadline(written),
+        };
+        let ahead = [Some(self.promised_until), self.leaves_at].into_iter().flatten().filter(|at| *at > self.now);
+        ahead.chain(role).chain(self.session.next_deadline()).min()
+    }
+}
+
+/// What the rest of the broker asks.
+impl Replica {
+    /// The id that the Controller has given it.
+    #[must_use]
+    pub fn id(&self) -> Option<BrokerId> {
+        self.session.id()
+    }
+
+    /// The master epoch that it obeys.
+    #[must_use]
+    pub fn term(&self) -> Term {
+        self.assignment.as_ref().map_or(Term(0), |assignment| assignment.epoch)
+    }
+
+    fn named(&self) -> Option<&(BrokerId, Arc<str>)> {
+        self.assignment.as_ref()?.master.as_ref()
+    }
+
+    fn is_named(&self) -> bool {
+        self.named().is_some_and(|(id, _)| Some(*id) == self.id())
+    }
+
+    pub(super) fn as_master(&self) -> Option<&Master> {
+        if let Stage::Master(master) = &self.stage { Some(master) } else { None }
+    }
+
+    fn phase(&self) -> Option<Phase> {
+        self.as_master().map(|master| master.phase)
+    }
+
+    /// Whether it has the role of the master.
+    #[must_use]
+    pub fn leads(&self) -> bool {
+        self.phase() == Some(Phase::Leading)
+    }
+
+    /// Whether it would take a message then, because nobody else can.
+    #[must_use]
+    pub fn may_write(&self, now: Moment) -> bool {
+        self.as_master().is_some_and(|master| master.may_write(now))
+    }
+
+    /// Whether it leads and shows all that earlier masters may have shown, when so much is dispatched.
+    pub(in crate::broker) fn shows_all(&self, dispatched: PhysicalOffset) -> bool {
+        self.as_master().is_some_and(|master| master.phase == Phase::Leading && dispatched >= master.start)
+    }
+
+    pub(in crate::broker) fn waits_to_lead(&self) -> bool {
+        self.phase() == Some(Phase::Promoting) && self.now >= self.promised_until
+    }
+
+    /// Whether what a link of this term brings belongs into the log.
+    pub(in crate::broker) fn follows_in(&self, link: Term) -> bool {
+        matches!(self.stage, Stage::Slave(_)) && link == self.term()
+    }
+
+    /// Where the master is that it follows, once that has answered.
+    pub(super) fn master(&self) -> Upstream {
+        let Stage::Slave(Slave { source: Some((ha_address, _)), .. }) = &self.stage else { return Upstream::default() };
+        let address = self.named().map(|(_, address)| address.to_string());
+        Upstream { address, ha_address: Some(ha_address.clone()), local_link: None }
+    }
+
+    /// What its links have to know.
+    pub(in crate::broker) fn for_links(&self) -> Controlled {
+        Controlled {
+            id: self.id().unwrap_or_default(),
+            confirmed: self.confirmed,
+            is_learner: self.mode.is_learner,
+            master_is_java: matches!(self.stage, Stage::Slave(Slave { source: Some((_, true)), .. })),
+        }
+    }
+
+    /// The slaves that a message waits for, when the configuration wants so many copies (Java: `CommitLog.asyncPutMessage`).
+    pub(in crate::broker) fn needed(&self, copies: usize, waits: bool) -> Result<usize, NotEnough> {
+        let Some(master) = self.as_master().filter(|_| waits) else { return Ok(0) };
+        let in_sync = master.set.agreed().len() + 1;
+        if in_sync < self.min_in_sync {
+            return Err(NotEnough { in_sync, needed: self.min_in_sync });
+        }
+        Ok(if self.mode.all_ack { WHOLE_SET } else { copies.saturating_sub(1) })
+    }
+
+    /// Up to where so many slaves of the set have the log.
+    pub(in crate::broker) fn held_by(&self, slaves: usize) -> Option<PhysicalOffset> {
+        let set = &self.as_master()?.set;
+        Some(match slaves {
+            0 => PhysicalOffset(i64::MAX),
+            WHOLE_SET => set.confirmed(),
+            slaves => set.held_by(slaves),
+        })
+    }
+
+    /// What it waits for before it serves anybody.
+    pub(in crate::broker) fn waits_for(&self) -> Option<String> {
+        Some(match (self.session.trouble(), &self.assignment) {
+            _ if self.has_had_role => return None,
+            (Some(trouble), _) => format!("a Controller ({trouble})"),
+            (None, None) => "a Controller".to_owned(),
+            (None, Some(_)) => format!("a master: {}", self.status()),
+        })
+    }
+
+    /// What the container is told.
+    #[must_use]
+    pub fn status(&self) -> ReplicaStatus {
+        let mut sync_state_set: Ids = match self.as_master() {
+            Some(master) => master.set.agreed().iter().copied().chain(self.id()).collect(),
+            None => self.assignment.iter().flat_map(|told| &told.set.sync_state_set).copied().map(BrokerId).collect(),
+        };
+        sync_state_set.sort_unstable();
+        let role = match self.stage {
+            Stage::Slave(_) if self.mode.is_learner => ReplicaRole::Learner,
+            Stage::Slave(_) => ReplicaRole::Slave,
+            _ if self.may_write(self.now) => ReplicaRole::Master,
+            _ if self.leads() => ReplicaRole::Fenced,
+            _ => ReplicaRole::Waiting,
+        };
+        let (master, controller) = (self.named().cloned(), self.session.leader().cloned());
+        ReplicaStatus {
+            id: self.id(),
+            role,
+            epoch: self.term(),
+            master,
+            sync_state_set,
+            controller,
+            in_doubt: self.in_doubt,
+        }
+    }
+}
+
+/// Where the master of this epoch has its log, and whether it is Java's; none while whoever answers is not that master.
+fn source_in(answer: &Command, term: Term) -> Option<(String, bool)> {
+    let address = ExchangeHaInfo::decode(&answer.ext).ok()?.master_ha_address.filter(|address| !address.is_empty())?;
+    let epoch = ReplicaGreeting::decode(&answer.ext).ok().map(|greeting| Term(greeting.master_epoch));
+    epoch.is_none_or(|epoch| epoch == term).then(|| (address.to_owned(), epoch.is_none()))
+}

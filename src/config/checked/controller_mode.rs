@@ -1,0 +1,47 @@
+//! A broker under a Controller (Java: `BrokerConfig`, `MessageStoreConfig`).
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use crate::config::values::Values;
+
+/// How a broker deals with its Controllers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ControllerMode {
+    /// `controllerAddr`: at least one `host:port`.
+    pub controllers: Vec<String>,
+    /// `controllerHeartBeatTimeoutMills`.
+    pub heartbeat_timeout: Duration,
+    /// `syncBrokerMetadataPeriod`.
+    pub metadata_period: Duration,
+    /// `allAckInSyncStateSet`.
+    pub all_ack: bool,
+    /// `haMaxTimeSlaveNotCatchup`.
+    pub slave_patience: Duration,
+    /// `asyncLearner`.
+    pub is_learner: bool,
+    /// `brokerElectionPriority`.
+    pub election_priority: i32,
+    /// `storePathBrokerIdentity`.
+    pub identity_file: PathBuf,
+    /// `storePathEpochFile`.
+    pub epoch_file: PathBuf,
+}
+
+impl ControllerMode {
+    /// None without `enableControllerMode`.
+    pub(super) fn from_values(values: &Values) -> Option<ControllerMode> {
+        values.bool("enableControllerMode").then(|| ControllerMode {
+            controllers: values.list("controllerAddr"),
+            heartbeat_timeout: values.duration("controllerHeartBeatTimeoutMills"),
+            metadata_period: values.duration("syncBrokerMetadataPeriod"),
+            all_ack: values.bool("allAckInSyncStateSet"),
+            slave_patience: values.duration("haMaxTimeSlaveNotCatchup"),
+            is_learner: values.bool("asyncLearner"),
+            election_priority: values.number("brokerElectionPriority"),
+            identity_file: values.path("storePathBrokerIdentity"),
+            epoch_file: values.path("storePathEpochFile"),
+        })
+    }
+}
