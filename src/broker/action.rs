@@ -305,6 +305,8 @@ pub enum AfterAppend {
         /// Who waits for it to be committed.
         answers: Vec<(RequestId, Command)>,
     },
+    /// A checkpoint, an ack, or the copy of a popped message.
+    Pop(super::pop::Written),
     /// Consumer offsets of a DLedger group.
     Offsets {
         /// Which.

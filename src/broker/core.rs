@@ -41,6 +41,7 @@ use super::consumption::search::Filters;
 use super::error::Error;
 use super::event::{Event, Pulled};
 use super::leadership::Leadership;
+use super::pop::{self, Pops};
 use super::queue_ends::Ends;
 use super::replicas::Replicas;
 use super::requests::client::notify;
@@ -93,6 +94,7 @@ pub struct Core {
     pub(super) clients: Clients,
     pub(super) transactions: Transactions,
     pub(super) consumption: Consumption,
+    pub(super) pops: Pops,
     pub(super) schedule: Schedule,
     pub(super) leadership: Leadership,
     pub(super) answers: Answers,
@@ -167,6 +169,7 @@ impl Core {
             turn: Turn::new(config, view, time),
             catalogue: Catalogue { topics, groups, tables: Tables::default(), creations: Creations::default() },
             clients: Clients::default(),
+            pops: Pops::default(),
             consumption: Consumption { offsets, pending_pulls: PendingPulls::default(), filters: Filters::default() },
             schedule: Schedule::new(delays),
             leadership,
@@ -193,6 +196,7 @@ impl Core {
             Event::Request { id, client, command } => self.request(now, id, &client, command, actions),
             Event::Closed(connection) => self.connection_closed(connection, actions),
             Event::Pulled(pulled) => self.pulled(&pulled),
+            Event::Pop(scanned) => pop::scanned(self, scanned, actions),
             Event::NothingPulled { pull, read } => self.nothing_pulled(pull, &read, actions),
             Event::RecordRead { then, record } => self.record_read(then, record, actions),
             Event::TransactionsRead(found) => requests::transaction::found(self, *found, actions),
@@ -243,6 +247,7 @@ impl Core {
             AfterAppend::Marker { term } if self.replica().is_some() => self.replica_marked(term, actions),
             AfterAppend::Marker { term } => self.marked(now, term, result, actions),
             AfterAppend::Table { number, answers } => self.change_appended(now, number, answers, result, actions),
+            AfterAppend::Pop(written) => pop::appended(self, written, result, actions),
             AfterAppend::Offsets { table } => {
                 if result.is_err() {
                     self.log_offsets_again(&table);
@@ -295,6 +300,7 @@ impl Core {
         self.keep_replica(actions);
         self.answer_early(now, actions);
         requests::transaction::upkeep(self, actions);
+        pop::upkeep(self, actions);
         self.ask_for_ends(actions);
         if self.delivers() {
             let polls = self.schedule.delays.poll(self.turn.time);
@@ -328,6 +334,7 @@ impl Core {
             Some(self.housekept.plus(HOUSEKEEPING_MILLIS)),
             Some(self.stats.next_deadline()),
             self.consumption.pending_pulls.next_deadline(),
+            self.pops.next_deadline(),
             self.answers_deadline(),
             self.leadership.log.epoch_log.next_deadline(),
             self.leadership.part.slaves.next_deadline(),
@@ -378,6 +385,7 @@ impl Core {
         self.clients.producers.closed(connection);
         let changed = self.clients.consumers.closed(connection);
         notify(&self.catalogue, &self.turn, &changed, actions);
+        self.pops.closed(connection, &self.turn, actions);
         for pull in self.consumption.pending_pulls.forget(connection) {
             // Nobody reads this; it gives the reply slot back.
             actions.push(Action::Reply { to: pull.to, response: requests::ok() });
@@ -446,6 +454,7 @@ impl Core {
                     Millis(arrival.tags_code),
                 );
             }
+            self.pops.arrived(&arrival);
             if !self.consumption.pending_pulls.is_empty() {
                 let woken = self.consumption.pending_pulls.wake(
                     &arrival.topic,
@@ -477,6 +486,7 @@ impl Core {
     fn stopping(&mut self, now: Millis, actions: &mut Vec<Action>) {
         self.raft_event(now, raft::Event::Broken { reason: "the broker stops".to_owned() }, actions);
         self.replica_ends(actions);
+        self.pops.stopping(&self.turn, actions);
         self.release_waiting(actions);
     }
 
@@ -491,5 +501,6 @@ impl Core {
         let reason = "no heartbeat for 120 s";
         actions.extend(silent.into_iter().map(|connection| Action::Disconnect { connection, reason }));
         self.clients.locks.expire(now);
+        self.pops.housekeeping();
     }
 }

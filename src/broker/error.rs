@@ -138,6 +138,18 @@ pub enum Error {
         /// Its name.
         broker: String,
     },
+    /// Only one broker of a name keeps track of popped messages.
+    #[error("service not available now: this broker is a slave of {broker}; pop and acknowledge at the master")]
+    SlaveDoesNotPop {
+        /// Its name.
+        broker: String,
+    },
+    /// An ack or a change of the invisible time names no message in flight.
+    #[error("{reason}")]
+    NoMessage {
+        /// Why not.
+        reason: String,
+    },
     /// The broker does not give messages out.
     #[error("the broker[{broker}] pulling message is forbidden: its brokerPermission lacks the read bit")]
     BrokerNotReadable {
@@ -353,6 +365,8 @@ impl Error {
             Error::SubscriptionIllegal { .. } => response::SUBSCRIPTION_PARSE_FAILED,
             Error::FilterNotExist { .. } => response::FILTER_DATA_NOT_EXIST,
             Error::MessageIllegal { .. } => response::MESSAGE_ILLEGAL,
+            Error::SlaveDoesNotPop { .. } => response::SERVICE_NOT_AVAILABLE,
+            Error::NoMessage { .. } => response::NO_MESSAGE,
             Error::NotFound { .. } => response::QUERY_NOT_FOUND,
             Error::ConsumerNotOnline { .. } => response::CONSUMER_NOT_ONLINE,
             Error::ConsumerTimeout { .. } => response::CONSUME_MSG_TIMEOUT,

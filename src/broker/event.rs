@@ -35,6 +35,8 @@ pub enum Event {
     Closed(ConnectionId),
     /// A reader answered a pull with messages.
     Pulled(Pulled),
+    /// The store was read for those who pop.
+    Pop(super::pop::Scanned),
     /// A reader found nothing for a pull.
     NothingPulled {
         /// The pull.

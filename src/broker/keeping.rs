@@ -8,7 +8,7 @@ impl Core {
     /// The oldest record that is needed for something that is still to happen. Who names one copies it forward when
     /// [`crate::store::View::expiring`] has passed it, and names a later one once the copy is durable.
     pub(super) fn needed_from(&self) -> Option<PhysicalOffset> {
-        let needs: &[Option<PhysicalOffset>] = &[];
+        let needs: &[Option<PhysicalOffset>] = &[self.pops.needed_from()];
         needs.iter().flatten().min().copied()
     }
 }
@@ -16,6 +16,6 @@ impl Core {
 impl AfterAppend {
     /// Whether the append frees an old file, so that it is taken also while the disk is too full for sends.
     pub(super) fn copies_forward(&self) -> bool {
-        false
+        matches!(self, AfterAppend::Pop(written) if written.is_essential())
     }
 }

@@ -51,6 +51,7 @@ mod links;
 pub mod machine;
 mod metadata;
 mod open;
+pub mod pop;
 mod queue_ends;
 pub mod raft;
 mod readers;

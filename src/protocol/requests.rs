@@ -159,6 +159,15 @@ table! {
         CHECK_CLIENT_CONFIG                      | Control | Nothing;
         GET_CONSUMER_LIST_BY_GROUP               | Control | Nothing;
 
+        // POP; acks have another lane than polls
+        POP_MESSAGE                              | Fetch   | Lock;
+        PEEK_MESSAGE                             | Fetch   | Lock;
+        NOTIFICATION                             | Fetch   | Lock;
+        ACK_MESSAGE                              | Control | Lock;
+        BATCH_ACK_MESSAGE                        | Control | Lock;
+        CHANGE_MESSAGE_INVISIBLETIME             | Control | Lock;
+        POLLING_INFO                             | Control | Lock;
+
         // Messages and queues
         QUERY_MESSAGE                            | Control | Nothing;
         VIEW_MESSAGE_BY_ID                       | Control | Nothing;
@@ -332,9 +341,9 @@ mod tests {
     const REFUSED: [&[i32]; 8] = [
         // Recalled messages.
         &[RECALL_MESSAGE],
-        // POP.
-        &[POP_MESSAGE, ACK_MESSAGE, BATCH_ACK_MESSAGE, PEEK_MESSAGE, CHANGE_MESSAGE_INVISIBLETIME, NOTIFICATION],
-        &[POLLING_INFO, POP_ROLLBACK, QUERY_ASSIGNMENT, SET_MESSAGE_REQUEST_MODE],
+        // POP in RocksDB.
+        &[POP_ROLLBACK],
+        &[QUERY_ASSIGNMENT, SET_MESSAGE_REQUEST_MODE],
         // Lite topics.
         &[
             POP_LITE_MESSAGE,

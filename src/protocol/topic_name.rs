@@ -50,6 +50,10 @@ pub const ROCKSDB_OFFSET: &str = "CHECKPOINT_TOPIC";
 pub const WHEEL_TIMER: &str = "rmq_sys_wheel_timer";
 /// Check points of pops, followed by the cluster.
 pub const REVIVE_LOG_PREFIX: &str = "rmq_sys_REVIVE_LOG_";
+/// The group whose offsets say how much of that topic is done with.
+pub const REVIVE_GROUP: &str = "CID_RMQ_SYS_REVIVE_GROUP";
+/// Copies of popped messages whose files were deleted before they were acknowledged. Ours, and not in the table of topics.
+pub const POP_KEPT: &str = "rmq_sys_pop_kept";
 /// Members of a broker group, followed by the broker's name.
 pub const SYNC_BROKER_MEMBER_PREFIX: &str = "rmq_sys_SYNC_BROKER_MEMBER_";
 /// The first record of each term of a DLedger group. Not in the table of topics; Java opens a directory with it as any other.

@@ -319,6 +319,12 @@ impl ConsumerOffsets {
         reset.or_else(|| self.committed.get(&key).and_then(|queues| queues.get(&queue))).copied()
     }
 
+    /// The committed offset.
+    #[must_use]
+    pub fn committed(&self, pair: &TopicGroup, queue: QueueId) -> Option<QueueOffset> {
+        self.committed.get(pair)?.get(&queue).copied()
+    }
+
     /// Up to where messages were handed out, at least the committed offset.
     #[must_use]
     pub fn pull_position(&self, topic: &str, group: &str, queue: QueueId) -> Option<QueueOffset> {

@@ -143,6 +143,7 @@ impl Core {
         tracing::warn!(broker = %self.turn.identity, %term, "leads no more");
         self.release_waiting(actions);
         self.consumption.offsets.log_changes(false);
+        self.pops.end_tenure(&self.turn, actions);
         self.clients.locks.clear();
         self.schedule.delays.restart();
         let (role, id) = first_role(&self.turn.config);

@@ -50,10 +50,12 @@ impl Core {
                 group_admin::update_groups(catalogue, turn, command)?.into()
             }
             request::DELETE_SUBSCRIPTIONGROUP => {
+                self.pops.offsets_replaced();
                 group_admin::delete_group(catalogue, clients, consumption, stats, turn, command)?.into()
             }
             request::UPDATE_AND_GET_GROUP_FORBIDDEN => group_admin::group_forbidden(catalogue, turn, command)?.into(),
             request::CLONE_GROUP_OFFSET => {
+                self.pops.offsets_replaced();
                 group_admin::clone_group_offset(catalogue, clients, consumption, turn, command)?.into()
             }
             request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG => group_admin::all_groups(catalogue, command)?.into(),

@@ -202,6 +202,7 @@ impl Core {
         let mut moved = BTreeMap::new();
         for (queue, offset) in offsets {
             self.consumption.offsets.reset(now, topic, group, *queue, *offset);
+            self.pops.group_reset(topic, group, *queue);
             moved.insert(queue_of(&self.turn, topic, queue.0), offset.0);
         }
         for pull in self.consumption.pending_pulls.release_group(topic, group) {

@@ -145,6 +145,9 @@ impl Core {
             request::PULL_MESSAGE | request::LITE_PULL_MESSAGE => {
                 return later(self.pull(now, to, from, command, actions));
             }
+            request::POP_MESSAGE..=request::POLLING_INFO | request::BATCH_ACK_MESSAGE => {
+                return later(super::pop::request(self, to, from, command, actions));
+            }
             own::WATCH_TABLES => return later(self.watch_tables(to, command, actions)),
             request::CONSUMER_SEND_MSG_BACK => return later(self.send_back(now, to, command, actions)),
             request::LOCK_BATCH_MQ => {

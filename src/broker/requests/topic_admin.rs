@@ -80,6 +80,7 @@ impl Core {
     /// Whatever there is of it but its queues, and what groups have consumed of them.
     pub(in crate::broker) fn forget_settings(&mut self, topic: &Arc<str>, actions: &mut Vec<Action>) {
         self.stats.remove_topic(topic);
+        self.pops.topic_gone(topic);
         for pull in self.consumption.pending_pulls.release_all(Some(topic)) {
             actions.push(Action::Reply { to: pull.to, response: self.nothing_new(&pull) });
         }
@@ -159,7 +160,7 @@ fn room_for_topics<'t>(catalogue: &Catalogue, topics: impl IntoIterator<Item = &
     Ok(())
 }
 
-/// The retry topics that pop consumers of a Java broker left, in both of their forms (`KeyBuilder.buildPopRetryTopic`).
+/// The retry topics of the groups that pop it, in both of their forms (`KeyBuilder.buildPopRetryTopic`).
 fn pop_retry_topics(catalogue: &Catalogue, consumption: &Consumption, topic: &str) -> Vec<Arc<str>> {
     let names = consumption.offsets.groups_of(topic).flat_map(|group| {
         let prefix = topic_name::RETRY_PREFIX;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::controller_mode::ControllerMode;
 use super::dledger::{Dledger, Peer};
 use super::group::Group;
+use super::pop::Pop;
 use super::replication::Replication;
 use super::store::StoreOptions;
 use super::transactions::Transactions;
@@ -39,6 +40,8 @@ pub struct Broker {
     pub topics: Topics,
     /// When producers are asked about their transactions.
     pub transactions: Transactions,
+    /// How consumers pop.
+    pub pop: Pop,
     /// How requests are admitted and answered.
     pub requests: Requests,
     /// `messageDelayLevel`.
@@ -142,6 +145,7 @@ impl Broker {
             controller_mode,
             topics: Topics::from_values(&values),
             transactions: Transactions::from_values(&values),
+            pop: Pop::from_values(&values),
             requests: Requests::from_values(&values),
             timers: super::Timers::from_values(&values),
             delay_levels: values.delay_levels("messageDelayLevel"),

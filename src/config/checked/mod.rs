@@ -7,6 +7,7 @@ mod container;
 mod controller_mode;
 mod dledger;
 mod group;
+mod pop;
 mod replication;
 mod store;
 mod timers;
@@ -24,6 +25,7 @@ pub use container::{Container, ContainerLimits, ContainerPorts, Controller, Http
 pub use controller_mode::ControllerMode;
 pub use dledger::{Dledger, Peer, member};
 pub use group::Group;
+pub use pop::Pop;
 pub use replication::Replication;
 pub use store::{Flush, FlushDiskType, KeyIndex, Retention, StoreOptions, Transfer};
 pub use timers::Timers;

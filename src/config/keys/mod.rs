@@ -7,6 +7,7 @@ mod controller_mode;
 mod dledger;
 mod group;
 mod java;
+mod pop;
 mod proxy;
 mod replication;
 mod store;
@@ -64,6 +65,7 @@ impl Section {
                 timers::KEYS,
                 replication::KEYS,
                 transactions::KEYS,
+                pop::KEYS,
                 group::KEYS,
                 dledger::KEYS,
                 controller_mode::KEYS,

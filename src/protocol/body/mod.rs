@@ -13,6 +13,7 @@ pub mod group;
 pub mod heartbeat;
 pub mod lite;
 pub mod lock;
+pub mod pop;
 pub mod progress;
 pub mod queue_ends;
 pub mod register;

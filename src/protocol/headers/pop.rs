@@ -180,3 +180,19 @@ header! {
         polling_num: i32 => "pollingNum",
     }
 }
+
+header! {
+    /// What a Proxy of ours adds to a pop. Java passes it over.
+    LeaseTime = "PopMessageRequestHeader" {
+        /// Stands for `invisibleTime` at a broker whose handles stay valid when they are extended; the answer says which one counts.
+        lease_time: Option<i64> => "leaseTime",
+    }
+}
+
+header! {
+    /// What a Proxy of ours adds to a change of the invisible time. Java passes it over.
+    ExactHandle = "ChangeInvisibleTimeRequestHeader" {
+        /// Refuse it when the time was changed since this handle was made.
+        exact_handle: bool => "exactHandle" or false,
+    }
+}

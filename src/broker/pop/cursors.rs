@@ -1,0 +1,122 @@
+//! Where a group begins, and what follows when somebody else moves it.
+
+use super::tenure::Tenure;
+use super::{Context, Notice};
+use crate::broker::consumption::leases::{Cursor, GroupQueue};
+use crate::broker::turn::Turn;
+use crate::protocol::ids::QueueOffset;
+use crate::protocol::topic_name;
+use crate::store::Range;
+
+impl Tenure {
+    /// Sees to it that a group has a cursor within the queue's `range`, in step with its committed offset.
+    pub fn place_cursor(&mut self, queue: &GroupQueue, range: Range, from_oldest: bool, cx: &mut Context<'_>) {
+        let (GroupQueue { pair, id }, now) = (queue, cx.turn.time.wall);
+        cx.consumption.offsets.take_reset(&pair.topic, &pair.group, *id);
+        let committed = cx.consumption.offsets.committed(pair, *id);
+        match self.leases.cursor(queue) {
+            Some(cursor) if cursor.committed != committed => self.follow_offset(queue, cx),
+            Some(cursor) if cursor.next <= range.max => return,
+            _ => {}
+        }
+        if self.leases.cursor(queue).is_none() {
+            let cursor = self.leases.cursor_mut(queue);
+            cursor.committed = committed;
+            cursor.next =
+                committed.filter(|at| at.0 >= 0).unwrap_or_else(|| first_offset(queue, range, from_oldest, cx.turn));
+            self.moved(queue, cx);
+        }
+        // A crash has taken the end of the queue. At a slave the master still has it.
+        if self.writes && self.leases.cursor_mut(queue).next > range.max {
+            cx.consumption.offsets.commit(now, &pair.topic, &pair.group, *id, range.max);
+            self.follow_offset(queue, cx);
+        }
+    }
+
+    /// A cursor has moved on, or one of its leases has ended.
+    pub fn moved(&mut self, queue: &GroupQueue, cx: &mut Context<'_>) {
+        self.commits.moved(cx.turn.time.wall, queue, self.leases.cursor_mut(queue), &mut cx.consumption.offsets);
+    }
+
+    /// The group goes on where the table of offsets says. Ordered messages in flight are forgotten; others still come again, as in Java.
+    pub fn follow_offset(&mut self, queue: &GroupQueue, cx: &mut Context<'_>) {
+        let Some(offset) = cx.consumption.offsets.committed(&queue.pair, queue.id) else { return self.forget(queue) };
+        let cursor = self.leases.cursor_mut(queue);
+        (cursor.next, cursor.committed) = (offset.max(QueueOffset(0)), Some(offset));
+        let pinned = cursor.pinned().collect();
+        self.start_over(queue, pinned);
+    }
+
+    fn forget(&mut self, queue: &GroupQueue) {
+        let leased = self.leases.cursor_mut(queue).leased().collect();
+        self.start_over(queue, leased);
+        self.leases.remove_cursor(queue);
+    }
+
+    fn start_over(&mut self, queue: &GroupQueue, void: Vec<QueueOffset>) {
+        void.into_iter().for_each(|offset| self.release(queue, offset));
+        self.commits.forget(queue);
+        self.journal.reset(queue);
+        self.polls.void_read(&queue.pair);
+    }
+
+    pub fn heed(&mut self, notice: &Notice, cx: &mut Context<'_>) {
+        match notice {
+            Notice::Reset(queue) if self.leases.cursor(queue).is_some() => self.follow_offset(queue, cx),
+            Notice::Reset(_) => {}
+            Notice::TopicGone(topic) => {
+                self.queues_where(&|queue, _| queue.pair.topic == *topic).iter().for_each(|queue| self.forget(queue));
+            }
+            Notice::OffsetsReplaced => {
+                let offsets = &cx.consumption.offsets;
+                let moved =
+                    self.queues_where(&|queue, cursor| offsets.committed(&queue.pair, queue.id) != cursor.committed);
+                moved.iter().for_each(|queue| self.follow_offset(queue, cx));
+            }
+        }
+    }
+
+    /// The log is read. Either it or the table of offsets may know of more pops than the other.
+    pub fn reconcile_cursors(&mut self, cx: &mut Context<'_>) {
+        for queue in self.queues_where(&|_, _| true) {
+            let committed = cx.consumption.offsets.committed(&queue.pair, queue.id);
+            let end = cx.turn.view.queue_range(&queue.pair.topic, queue.id).max;
+            let cursor = self.leases.cursor_mut(&queue);
+            if cursor.next > end {
+                // Of a topic that was deleted.
+                self.forget(&queue);
+            } else if cursor.next.0 == 0 && cursor.in_flight() == 0 {
+                self.leases.remove_cursor(&queue);
+            } else {
+                (cursor.next, cursor.committed) = (cursor.next.max(committed.unwrap_or_default()), committed);
+                let finished: Vec<_> = cursor.pinned().take_while(|offset| Some(*offset) < committed).collect();
+                finished.into_iter().for_each(|offset| self.release(&queue, offset));
+                // The log may have copies in a retry topic that are not safe yet.
+                self.commits.copied(self.leases.cursor_mut(&queue), cx.turn.view.log_range().0);
+                self.moved(&queue, cx);
+            }
+        }
+    }
+
+    /// A lease of Java's may be the first that is heard of a group in a queue.
+    pub fn adopt_cursor(&mut self, queue: &GroupQueue, leased: QueueOffset, cx: &Context<'_>) {
+        if self.leases.cursor(queue).is_none() {
+            let cursor = self.leases.cursor_mut(queue);
+            cursor.committed = cx.consumption.offsets.committed(&queue.pair, queue.id);
+            cursor.next = cursor.committed.unwrap_or(leased).max(QueueOffset(0));
+        }
+    }
+
+    fn queues_where(&self, wanted: &dyn Fn(&GroupQueue, &Cursor) -> bool) -> Vec<GroupQueue> {
+        let cursors = self.leases.cursors().iter();
+        cursors.filter(|(queue, cursor)| wanted(queue, cursor)).map(|(queue, _)| queue.clone()).collect()
+    }
+}
+
+/// Where a group begins that has never read a queue (Java: `getInitOffset`).
+fn first_offset(queue: &GroupQueue, range: Range, from_oldest: bool, turn: &Turn) -> QueueOffset {
+    let topic = &queue.pair.topic;
+    let is_young =
+        || turn.config.pop.begins_with_recent && range.min.0 == 0 && turn.view.is_recent(topic, queue.id, range.min);
+    if from_oldest || topic_name::is_retry(topic) || is_young() { range.min } else { range.min.max(range.max + -1) }
+}

@@ -1,0 +1,228 @@
+//! Where the core meets POP: its role decides whether there is a tenure, and its answers wait where all others do.
+
+use super::requests::nothing;
+use super::tenure::{RETRY_MILLIS, Tenure};
+use super::{Context, Early, Pops, Progress, Scanned, What, Written};
+use crate::broker::action::{Action, RequestId};
+use crate::broker::answers::waiters::Goal;
+use crate::broker::answers::{After, Answer};
+use crate::broker::core::{Client, Core};
+use crate::broker::error::Error;
+use crate::broker::turn::Turn;
+use crate::protocol::command::Command;
+use crate::protocol::ids::{Moment, PhysicalOffset};
+use crate::remoting::ConnectionId;
+use crate::store::{Appended, Arrival};
+
+/// A request waits so long for the log to be read, less than clients wait for the answer.
+const EARLY_MILLIS: i64 = 1_500;
+
+/// Requests that may wait for that.
+const EARLY_MAX: usize = 10_000;
+
+fn split<'a>(core: &'a mut Core, actions: &'a mut Vec<Action>) -> (&'a mut Pops, Context<'a>) {
+    let Core { pops, turn, catalogue, consumption, stats, .. } = core;
+    (pops, Context { turn, catalogue, consumption, stats, actions })
+}
+
+/// Takes a request of POP; its answer comes with the upkeep, or later.
+pub fn request(
+    core: &mut Core,
+    to: RequestId,
+    client: &Client,
+    command: &mut Command,
+    actions: &mut Vec<Action>,
+) -> Result<(), Error> {
+    if !core.delivers() {
+        return Err(Error::SlaveDoesNotPop { broker: core.turn.identity.name.clone() });
+    }
+    let (pops, mut cx) = split(core, actions);
+    match &mut pops.tenure {
+        Some(tenure) if tenure.is_loaded => tenure.request(to, client, command, &mut cx),
+        _ if pops.early.len() >= EARLY_MAX => Err(not_loaded()),
+        _ => {
+            let until = cx.turn.time.steady.plus(EARLY_MILLIS);
+            pops.early.push_back(Early { to, client: client.clone(), command: std::mem::take(command), until });
+            Ok(())
+        }
+    }
+}
+
+/// A scan has ended.
+pub fn scanned(core: &mut Core, scanned: Scanned, actions: &mut Vec<Action>) {
+    let (pops, mut cx) = split(core, actions);
+    if let Some(tenure) = pops.tenure_numbered(scanned.tenure) {
+        tenure.scanned(scanned.found, &mut cx);
+    }
+}
+
+/// Does what follows from the requests and scans of a turn, and from the time.
+pub fn upkeep(core: &mut Core, actions: &mut Vec<Action>) {
+    let (delivers, before) = (core.delivers(), actions.len());
+    let (pops, mut cx) = split(core, actions);
+    pops.follow_role(delivers, &mut cx);
+    if let Some(tenure) = &mut pops.tenure {
+        tenure.read_log(&mut cx);
+    }
+    pops.serve_early(&mut cx);
+    if pops.tenure.as_ref().is_none_or(|tenure| !tenure.is_loaded || tenure.is_idle() && pops.notices.is_empty()) {
+        return;
+    }
+    let progress = progress(core);
+    let (Pops { tenure: Some(tenure), notices, .. }, mut cx) = split(core, actions) else { return };
+    tenure.upkeep(notices, progress, &mut cx);
+    // An ack that comes twice writes nothing, and promises as much as the first one.
+    let (answers, end) = (std::mem::take(&mut tenure.journal.answers), tenure.journal.end);
+    answer(core, answers, end, actions);
+    core.write_changes(core.turn.time.wall, before, actions);
+}
+
+/// An append has ended.
+pub fn appended(core: &mut Core, written: Written, result: Result<Appended, Error>, actions: &mut Vec<Action>) {
+    let (pops, mut cx) = split(core, actions);
+    match (written.what, pops.tenure_numbered(written.tenure), result) {
+        (What::Record { queue, answers }, Some(tenure), Ok(appended)) => {
+            if let Some(queue) = queue {
+                tenure.log.appended(queue, appended.queue_offset);
+            }
+            tenure.journal.appended(appended.end, &answers);
+            answer(core, answers, appended.end, actions);
+        }
+        (What::Record { answers, .. }, tenure, result) => {
+            let error = result.err().unwrap_or_else(not_loaded);
+            if tenure.is_some() {
+                tracing::warn!(broker = %cx.turn.identity, %error, "pops and acks not written; goes on with what the log has");
+                pops.end_tenure(cx.turn, cx.actions);
+                pops.paused_until = Some(cx.turn.time.steady.plus(RETRY_MILLIS));
+            }
+            actions.extend(answers.into_iter().map(|(to, _)| Action::Reply { to, response: error.to_response() }));
+        }
+        (What::Retry { id, lease, topic }, Some(tenure), result) => tenure.retried(id, lease, &topic, result, &mut cx),
+        (What::Kept { id, lease }, Some(tenure), result) => tenure.kept(id, lease, result, &cx),
+        (What::Retry { .. } | What::Kept { .. }, None, _) => {}
+    }
+}
+
+fn answer(core: &mut Core, answers: Vec<(RequestId, Command)>, end: PhysicalOffset, actions: &mut Vec<Action>) {
+    if answers.is_empty() {
+        return;
+    }
+    let goal = goal(core);
+    let after = if reached(core, goal) >= end { After::Nothing } else { After::Stored { goal, end } };
+    answers.into_iter().for_each(|(to, response)| core.answer(to, Answer { response, after }, actions));
+}
+
+/// What a producer waits for. But consumers go on while slaves are away: a record that is lost only brings a message twice.
+fn goal(core: &Core) -> Goal {
+    let can_be_reached = |goal: &Goal| core.leadership.log.progress.held_by(goal.replicas).is_some();
+    core.goal(true).ok().filter(can_be_reached).unwrap_or_default()
+}
+
+/// Up to where the log is as safe as that.
+fn reached(core: &Core, goal: Goal) -> PhysicalOffset {
+    let view = &core.turn.view;
+    let held = core.leadership.log.progress.held_by(goal.replicas).unwrap_or_default();
+    [goal.flush.then(|| view.flushed()), goal.commit.then(|| view.dispatched())]
+        .into_iter()
+        .flatten()
+        .fold(held, Ord::min)
+}
+
+fn progress(core: &Core) -> Progress {
+    let (view, everything) = (&core.turn.view, PhysicalOffset(i64::MAX));
+    let reached = reached(core, goal(core));
+    Progress {
+        safe: if core.turn.is_slave() { everything } else { view.dispatched().min(view.flushed()).min(reached) },
+        answered: if core.answers.waiters.is_empty() { everything } else { reached },
+        timers_fired: core.turn.time.wall.plus(-1_000),
+    }
+}
+
+fn not_loaded() -> Error {
+    Error::Busy { reason: "this broker does not know yet which messages are in flight, try again".to_owned() }
+}
+
+impl Pops {
+    /// A message can be read.
+    pub fn arrived(&mut self, arrival: &Arrival) {
+        if let Some(tenure) = &mut self.tenure {
+            tenure.arrived(arrival);
+        }
+    }
+
+    /// The polls of a connection that has ended take no more messages.
+    pub fn closed(&mut self, connection: ConnectionId, turn: &Turn, actions: &mut Vec<Action>) {
+        if let Some(tenure) = &mut self.tenure {
+            let polls = tenure.polls.take_all(&|poll| poll.connection == connection);
+            actions.extend(polls.iter().map(|poll| nothing(poll, turn)));
+        }
+    }
+
+    /// Forgets groups that have stopped polling.
+    pub fn housekeeping(&mut self) {
+        if let Some(tenure) = &mut self.tenure {
+            tenure.polls.forget_idle();
+        }
+    }
+
+    /// The broker stops: polls are answered, and offsets committed without delay.
+    pub fn stopping(&mut self, turn: &Turn, actions: &mut Vec<Action>) {
+        if let Some(tenure) = &mut self.tenure {
+            tenure.is_stopping = true;
+            actions.extend(tenure.polls.take_all(&|_| true).iter().map(|poll| nothing(poll, turn)));
+        }
+    }
+
+    /// What is in memory does not count any more.
+    pub fn end_tenure(&mut self, turn: &Turn, actions: &mut Vec<Action>) {
+        self.stopping(turn, actions);
+        let unwritten = self.tenure.take().into_iter().flat_map(|tenure| tenure.journal.answers);
+        actions.extend(unwritten.map(|(to, _)| Action::Reply { to, response: not_loaded().to_response() }));
+    }
+
+    /// The oldest place of the log that messages in flight need.
+    #[must_use]
+    pub fn needed_from(&self) -> Option<PhysicalOffset> {
+        let Some(tenure) = self.tenure.as_ref().filter(|tenure| tenure.is_loaded) else {
+            return (self.tenure.is_some() || self.paused_until.is_some()).then_some(PhysicalOffset(0));
+        };
+        let in_flight = tenure.leases.checkpoints().values().map(|checkpoint| checkpoint.physical());
+        in_flight.chain(tenure.commits.needed_from()).min()
+    }
+
+    /// When there is something to do without any event.
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<Moment> {
+        let tenure = self.tenure.as_ref().and_then(|tenure| tenure.next_deadline());
+        [tenure, self.paused_until, self.early.front().map(|early| early.until)].into_iter().flatten().min()
+    }
+
+    fn tenure_numbered(&mut self, number: u64) -> Option<&mut Tenure> {
+        self.tenure.as_deref_mut().filter(|tenure| tenure.number == number)
+    }
+
+    fn follow_role(&mut self, delivers: bool, cx: &mut Context<'_>) {
+        if self.tenure.as_ref().is_some_and(|tenure| !delivers || tenure.writes == cx.turn.is_slave()) {
+            self.end_tenure(cx.turn, cx.actions);
+        }
+        self.paused_until.take_if(|until| *until <= cx.turn.time.steady);
+        if !delivers {
+            self.notices.clear();
+        } else if self.tenure.is_none() && self.paused_until.is_none() {
+            self.tenures += 1;
+            self.tenure = Some(Box::new(Tenure::begin(self.tenures, cx)));
+        }
+    }
+
+    fn serve_early(&mut self, cx: &mut Context<'_>) {
+        let mut tenure = self.tenure.as_mut().filter(|tenure| tenure.is_loaded);
+        let (is_loaded, now) = (tenure.is_some(), cx.turn.time.steady);
+        while let Some(Early { to, client, command, .. }) =
+            self.early.pop_front_if(|early| is_loaded || early.until <= now)
+        {
+            let taken =
+                tenure.as_mut().ok_or_else(not_loaded).and_then(|tenure| tenure.request(to, &client, &command, cx));
+            cx.actions.extend(taken.err().map(|error| Action::Reply { to, response: error.to_response() }));
+        }
+    }
+}

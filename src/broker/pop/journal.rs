@@ -1,0 +1,195 @@
+//! What a turn has done to the table of leases goes into the log, and the answers that depend on it wait for that.
+
+use std::collections::VecDeque;
+
+use smallvec::{SmallVec, smallvec};
+
+use super::replay::OWN_QUEUE;
+use super::tenure::Tenure;
+use super::{Context, What, Written};
+use crate::broker::action::{Action, AfterAppend, RequestId};
+use crate::broker::consumption::leases::records::{self, Writer};
+use crate::broker::consumption::leases::{Checkpoint, CheckpointId, GroupQueue, Stamp};
+use crate::broker::schedule::timer;
+use crate::broker::turn::Turn;
+use crate::ordered::OrderedMap;
+use crate::protocol::command::Command;
+use crate::protocol::ids::{PhysicalOffset, QueueOffset};
+use crate::protocol::pop::BATCH_MAX;
+use crate::store::{Append, NewMessage};
+
+/// An ack joins one of so many before it that are of the same checkpoint.
+const MERGED_WITHIN: usize = 32;
+
+/// A start reads so many records of the revive topic, and [`RECORDS_PER_CHECKPOINT`] for each that is alive; older checkpoints are written again.
+const REPLAYED_RECORDS: i64 = 20_000;
+const RECORDS_PER_CHECKPOINT: i64 = 4;
+
+/// Checkpoints that one round writes again at most.
+const REWRITES_MAX: usize = 4_096;
+
+/// Leases of one checkpoint that have ended.
+#[derive(Debug)]
+struct Ended {
+    stamp: Stamp,
+    offsets: SmallVec<[QueueOffset; 4]>,
+    /// The checkpoint, or its twin, may still be in a timer.
+    is_timed: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Journal {
+    resets: Vec<GroupQueue>,
+    /// With each, whether it is written for the first time.
+    checkpoints: OrderedMap<CheckpointId, bool>,
+    ended: Vec<Ended>,
+    /// Those of this turn.
+    pub answers: Vec<(RequestId, Command)>,
+    /// The end of the last record.
+    pub end: PhysicalOffset,
+    /// Bytes of messages in answers that wait for the log, by the end of their records.
+    waiting: VecDeque<(PhysicalOffset, usize)>,
+    pub waiting_bytes: usize,
+}
+
+impl Journal {
+    pub fn is_empty(&self) -> bool {
+        self.resets.is_empty() && self.checkpoints.is_empty() && self.ended.is_empty()
+    }
+
+    pub fn reset(&mut self, queue: &GroupQueue) {
+        self.resets.push(queue.clone());
+    }
+
+    pub fn ended(&mut self, stamp: Stamp, offset: QueueOffset, is_timed: bool) {
+        let mut recent = self.ended.iter_mut().rev().take(MERGED_WITHIN);
+        match recent.find(|ended| ended.stamp == stamp && ended.is_timed == is_timed && ended.offsets.len() < BATCH_MAX)
+        {
+            Some(ended) => ended.offsets.push(offset),
+            None => self.ended.push(Ended { stamp, offsets: smallvec![offset], is_timed }),
+        }
+    }
+
+    /// A record is in the log, and these answers wait for it.
+    pub fn appended(&mut self, end: PhysicalOffset, answers: &[(RequestId, Command)]) {
+        self.end = end;
+        let bytes = answers.iter().map(|(_, answer)| answer.body.len()).sum();
+        if bytes > 0 {
+            self.waiting.push_back((end, bytes));
+            self.waiting_bytes += bytes;
+        }
+    }
+
+    pub fn answered(&mut self, before: PhysicalOffset) {
+        while let Some((_, bytes)) = self.waiting.pop_front_if(|(end, _)| *end <= before) {
+            self.waiting_bytes -= bytes;
+        }
+    }
+}
+
+impl Tenure {
+    /// Puts messages in flight; leases that they had end.
+    pub fn lease(&mut self, mut checkpoint: Checkpoint) {
+        let queue = &checkpoint.stamp.queue;
+        for lease in &checkpoint.leases {
+            let Some((_, before, _)) = self.leases.find(queue, lease.offset) else { continue };
+            // Unless it is written, the log knows of them by their old checkpoints only.
+            checkpoint.anchors.extend_from_slice(&before.anchors);
+            self.release(queue, lease.offset);
+        }
+        if self.writes {
+            checkpoint.anchors = smallvec![(OWN_QUEUE, self.log.read_to(OWN_QUEUE))];
+        } else {
+            checkpoint.pins = true;
+            checkpoint.anchors.sort_unstable();
+            checkpoint.anchors.dedup_by_key(|(queue, _)| *queue);
+        }
+        let id = self.leases.insert(checkpoint);
+        self.journal.checkpoints.insert(id, true);
+    }
+
+    /// Ends the lease of a message.
+    pub fn release(&mut self, queue: &GroupQueue, offset: QueueOffset) {
+        if let Some(stamp) = self.leases.release(queue, offset) {
+            let is_timed = records::is_long(&stamp);
+            self.journal.ended(stamp, offset, is_timed);
+            self.log.has_moved = true;
+        }
+    }
+
+    /// Writes a checkpoint again, so that its older records are not needed.
+    pub fn rewrite(&mut self, id: CheckpointId) {
+        self.leases.update(id, |checkpoint| {
+            let queue = checkpoint.stamp.revive_queue;
+            checkpoint.anchors = smallvec![(queue, self.log.read_to(queue))];
+        });
+        self.journal.checkpoints.entry(id).or_insert(false);
+    }
+
+    pub fn rewrite_old_checkpoints(&mut self) {
+        let alive = self.leases.checkpoints().len() as i64;
+        let before = self.log.read_to(OWN_QUEUE) + -(REPLAYED_RECORDS + RECORDS_PER_CHECKPOINT * alive);
+        for _ in 0..REWRITES_MAX {
+            match self.leases.first_anchored(OWN_QUEUE) {
+                Some((offset, id)) if self.writes && offset < before => self.rewrite(id),
+                _ => break,
+            }
+        }
+    }
+
+    /// Answers stay in the journal when there is nothing to write.
+    pub fn write_journal(&mut self, cx: &mut Context<'_>) {
+        if self.journal.is_empty() {
+            return;
+        }
+        let mut records = if self.writes { self.records(cx) } else { Vec::new() }.into_iter();
+        self.journal.resets.clear();
+        self.journal.checkpoints.clear();
+        self.journal.ended.clear();
+        while let Some(record) = records.next() {
+            let answers = if records.len() == 0 { std::mem::take(&mut self.journal.answers) } else { Vec::new() };
+            let queue = (record.topic == *self.log.topic()).then_some(record.queue);
+            cx.actions.push(self.append(smallvec![record], What::Record { queue, answers }));
+        }
+    }
+
+    /// Checkpoints come before acks: a log that ends between the two of an extension still has the message in flight.
+    fn records(&self, cx: &mut Context<'_>) -> Vec<NewMessage> {
+        let writer = self.writer(cx.turn);
+        let mut records: Vec<_> = self.journal.resets.iter().map(|queue| writer.reset(OWN_QUEUE, queue)).collect();
+        for (id, is_new) in &self.journal.checkpoints {
+            let Some(checkpoint) = self.leases.get(*id) else { continue };
+            let next = self.leases.cursor(&checkpoint.stamp.queue).map(|cursor| cursor.next);
+            records.push(writer.checkpoint(checkpoint, next.unwrap_or_default()));
+            if *is_new && records::is_long(&checkpoint.stamp) {
+                records.extend(as_timer(cx.turn, writer.timed_checkpoint(checkpoint)));
+            }
+        }
+        for Ended { stamp, offsets, is_timed } in &self.journal.ended {
+            if *is_timed {
+                records.extend(as_timer(cx.turn, writer.timed_ack(stamp, offsets)));
+            }
+            records.push(writer.ack(stamp, offsets));
+        }
+        records
+    }
+
+    pub fn writer<'a>(&'a self, turn: &'a Turn) -> Writer<'a> {
+        Writer {
+            topic: self.log.topic(),
+            broker_name: &turn.identity.name,
+            host: turn.store_host(),
+            now: turn.time.wall,
+            has_timers: turn.config.timers.enabled,
+        }
+    }
+
+    pub fn append(&self, messages: SmallVec<[NewMessage; 1]>, what: What) -> Action {
+        Action::Append { messages: Append { messages }, then: AfterAppend::Pop(Written { tenure: self.number, what }) }
+    }
+}
+
+/// None when timers are switched off, or do not reach so far.
+pub(super) fn as_timer(turn: &Turn, mut record: NewMessage) -> Option<NewMessage> {
+    timer::hold(turn, &mut record).ok().map(|_| record)
+}

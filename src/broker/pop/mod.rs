@@ -1,0 +1,166 @@
+//! POP: the broker keeps track of each message that it gives to a group, and gives it out again unless it is acknowledged in time.
+//!
+//! ```text
+//! pop --> polls.rs --planning.rs--> reading.rs (a scan) --granting.rs--> leases --journal.rs--> revive topic --> the answer
+//! ack, change of invisible time --acks.rs-------------------------------^ | ^                        |
+//!                                    retry topic <--revival.rs--time is over '-------replay.rs-------' at a start; Java's timers
+//! ```
+//!
+//! The table is `consumption/leases`; this folder joins it with topics, offsets and the log, which it borrows as a [`Context`]. Requests only
+//! change memory. What follows from all of them is done once a turn, in the order of `Tenure::upkeep`, with one write.
+//!
+//! Invariants: all state belongs to one tenure, which begins by reading the log, so a restart, a new leader and a failed write are the same
+//! case; an answer waits for its records as a producer's does; one read at a time serves all polls of a group and topic; a slave that acts for
+//! its master writes nothing, and commits no offset past a message that it has given out and that is not acknowledged.
+
+mod acks;
+mod cursors;
+mod entry;
+mod granting;
+mod journal;
+mod planning;
+mod polls;
+mod reading;
+mod replay;
+mod requests;
+mod revival;
+mod tenure;
+#[cfg(test)]
+mod tests;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use super::action::{Action, RequestId};
+use super::catalogue::Catalogue;
+use super::consumption::Consumption;
+use super::consumption::leases::{CheckpointId, GroupQueue, Lease, Leases};
+use super::consumption::offsets::TopicGroup;
+use super::core::Client;
+use super::stats::Stats;
+use super::turn::Turn;
+use crate::protocol::command::Command;
+use crate::protocol::ids::{Millis, Moment, PhysicalOffset, QueueId};
+
+pub(super) use entry::{appended, request, scanned, upkeep};
+use tenure::Tenure;
+
+/// POP at one broker.
+#[derive(Debug, Default)]
+pub struct Pops {
+    /// None while another broker serves the consumers.
+    tenure: Option<Box<Tenure>>,
+    /// Tenures so far.
+    tenures: u64,
+    /// After a failed write the next one begins no sooner.
+    paused_until: Option<Moment>,
+    /// Requests that wait until the log is read, oldest first.
+    early: VecDeque<Early>,
+    /// What operators have done since the last upkeep of a tenure.
+    notices: Vec<Notice>,
+}
+
+impl Pops {
+    /// The messages in flight, where consumers are served.
+    #[must_use]
+    pub fn leases(&self) -> Option<&Leases> {
+        self.tenure.as_ref().filter(|tenure| tenure.is_loaded).map(|tenure| &tenure.leases)
+    }
+
+    /// An operator has moved a group, maybe to where it was.
+    pub fn group_reset(&mut self, topic: &Arc<str>, group: &Arc<str>, id: QueueId) {
+        let pair = TopicGroup { topic: Arc::clone(topic), group: Arc::clone(group) };
+        self.notice(Notice::Reset(GroupQueue { pair, id }));
+    }
+
+    /// A topic was deleted.
+    pub fn topic_gone(&mut self, topic: &Arc<str>) {
+        self.notice(Notice::TopicGone(Arc::clone(topic)));
+    }
+
+    /// The offsets of some group are deleted or overwritten in this turn.
+    pub fn offsets_replaced(&mut self) {
+        self.notice(Notice::OffsetsReplaced);
+    }
+
+    fn notice(&mut self, notice: Notice) {
+        if self.tenure.is_some() || self.paused_until.is_some() {
+            self.notices.push(notice);
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Early {
+    to: RequestId,
+    client: Client,
+    command: Command,
+    until: Moment,
+}
+
+/// What an operator has done.
+#[derive(Debug)]
+enum Notice {
+    Reset(GroupQueue),
+    TopicGone(Arc<str>),
+    OffsetsReplaced,
+}
+
+/// What POP borrows of its broker.
+struct Context<'a> {
+    turn: &'a Turn,
+    catalogue: &'a mut Catalogue,
+    consumption: &'a mut Consumption,
+    stats: &'a mut Stats,
+    actions: &'a mut Vec<Action>,
+}
+
+/// How far the rest of the broker has come.
+#[derive(Clone, Copy, Debug)]
+struct Progress {
+    /// No crash and no change of leader takes the log before this.
+    safe: PhysicalOffset,
+    /// Answers wait for nothing before this.
+    answered: PhysicalOffset,
+    /// Timers that were due before this are in their topics.
+    timers_fired: Millis,
+}
+
+/// What a scan has found.
+#[derive(Debug)]
+pub struct Scanned {
+    tenure: u64,
+    found: Found,
+}
+
+#[derive(Debug)]
+enum Found {
+    Records(replay::Page),
+    Messages(reading::Harvest),
+    Originals(Result<Vec<revival::Original>, String>),
+}
+
+/// What an append was for.
+#[derive(Debug)]
+pub struct Written {
+    tenure: u64,
+    what: What,
+}
+
+#[derive(Debug)]
+enum What {
+    /// A record of the journal, for a queue of the revive topic or for a timer. The last one of a turn has the answers.
+    Record { queue: Option<QueueId>, answers: Vec<(RequestId, Command)> },
+    /// The copy of a message in its retry topic, with the ack of its lease.
+    Retry { id: CheckpointId, lease: Lease, topic: Arc<str> },
+    /// The copy of a message whose file retention wants.
+    Kept { id: CheckpointId, lease: Lease },
+}
+
+impl Written {
+    /// Whether it is stored also while the disk refuses sends: consumers go on then. A retry is given out from its place instead.
+    #[must_use]
+    pub fn is_essential(&self) -> bool {
+        !matches!(self.what, What::Retry { .. })
+    }
+}

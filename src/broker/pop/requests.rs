@@ -1,0 +1,227 @@
+//! POP_MESSAGE (200050), PEEK_MESSAGE (200052), NOTIFICATION (200054), POLLING_INFO (200055): checks, and answers without messages.
+
+use std::sync::Arc;
+
+use super::Context;
+use super::polls::{Kind, Poll};
+use super::replay::OWN_QUEUE;
+use super::tenure::Tenure;
+use crate::broker::action::{Action, RequestId};
+use crate::broker::answers::ok;
+use crate::broker::consumption::offsets::TopicGroup;
+use crate::broker::core::Client;
+use crate::broker::error::Error;
+use crate::broker::turn::Turn;
+use crate::protocol::body::group::SubscriptionGroupConfig;
+use crate::protocol::body::topic::TopicConfig;
+use crate::protocol::codes::{request, response};
+use crate::protocol::command::Command;
+use crate::protocol::filter::{self, TagFilter};
+use crate::protocol::headers::pop::{
+    LeaseTime, NotificationRequest, NotificationResponse, PeekRequest, PollingInfoRequest, PollingInfoResponse,
+    PopRequest, PopResponse, init_mode,
+};
+use crate::protocol::ids::Millis;
+use crate::protocol::pop::{BATCH_MAX, ORDERED_REVIVE_QUEUE};
+use crate::protocol::sql92::Filter;
+use crate::protocol::sys_flag::perm;
+
+/// A poll is not held longer than this, whatever the client asks for.
+const HOLD_MILLIS_MAX: i64 = 120_000;
+
+/// A pop that comes so long after its time is over gets nothing: its client has probably given up (Java: `isTimeoutTooMuch`).
+const LATE_MILLIS: i64 = 500;
+
+/// Bytes of an `attemptId`, which clients make of a UUID.
+const ATTEMPT_BYTES_MAX: usize = 128;
+
+/// Pops are refused while a broker has so many checkpoints.
+const CHECKPOINTS_MAX: usize = 1_000_000;
+
+impl Tenure {
+    pub fn request(
+        &mut self,
+        to: RequestId,
+        client: &Client,
+        command: &Command,
+        cx: &mut Context<'_>,
+    ) -> Result<(), Error> {
+        let answer = match command.code {
+            request::ACK_MESSAGE => self.ack(command, cx)?,
+            request::BATCH_ACK_MESSAGE => self.batch_ack(command, cx)?,
+            request::CHANGE_MESSAGE_INVISIBLETIME => self.change_invisible_time(command, cx)?,
+            request::POLLING_INFO => self.polling_info(command, cx)?,
+            _ => return self.poll(to, client, command, cx),
+        };
+        self.journal.answers.push((to, answer));
+        Ok(())
+    }
+
+    fn poll(&mut self, to: RequestId, client: &Client, command: &Command, cx: &mut Context<'_>) -> Result<(), Error> {
+        let (kind, header) = as_pop(command)?;
+        self.check_limits(&header)?;
+        let (pair, topic, _) = check_readable(header.topic, header.consumer_group, cx)?;
+        if header.queue_id.0 >= topic.read_queue_nums {
+            let (queues, topic, client) = (topic.read_queue_nums, header.topic.to_owned(), client.remote.to_string());
+            return Err(Error::QueueIllegal { queue: header.queue_id, topic, queues, client });
+        }
+        let (tags, filter) = wanted(&header, cx)?;
+        let queue = Some(header.queue_id).filter(|queue| queue.0 >= 0);
+        let age = if header.born_time == 0 { 0 } else { cx.turn.time.wall.since(Millis(header.born_time)).max(0) };
+        let left = header.poll_time.saturating_sub(age);
+        let options = &cx.turn.config.pop;
+        let is_full = self.polls.len() >= options.polls_in_all
+            || self.polls.of(&pair).filter(|other| other.queue == queue).count() >= options.polls_per_queue;
+        let poll = Poll {
+            to,
+            connection: client.connection,
+            kind,
+            queue,
+            messages_max: usize::try_from(header.max_msg_nums).unwrap_or(0).max(1),
+            invisible_time: header.invisible_time.max(0),
+            is_ordered: header.order,
+            from_oldest: header.init_mode == init_mode::MIN,
+            attempt: header.attempt_id.filter(|attempt| !attempt.is_empty()).map(Arc::from),
+            tags,
+            filter,
+            until: cx.turn.time.steady.plus(if is_full { 0 } else { left.clamp(0, HOLD_MILLIS_MAX) }),
+            is_one_too_many: is_full && left > 0,
+        };
+        if self.is_stopping || kind == Kind::Pop && left < -LATE_MILLIS {
+            cx.actions.push(nothing(&poll, cx.turn));
+            return Ok(());
+        }
+        if poll.attempt.is_some() {
+            // Nobody waits for the answer of a request that was repeated.
+            let given_up = self
+                .polls
+                .take(&pair, &|other| other.attempt == poll.attempt && (other.kind, other.queue) == (kind, queue));
+            cx.actions.extend(given_up.iter().map(|poll| nothing(poll, cx.turn)));
+        }
+        self.polls.add(&pair, poll);
+        Ok(())
+    }
+
+    fn check_limits(&self, header: &PopRequest<'_>) -> Result<(), Error> {
+        if usize::try_from(header.max_msg_nums).is_ok_and(|messages| messages > BATCH_MAX) {
+            let reason = format!("maxMsgNums is {}, one pop takes {BATCH_MAX} messages at most", header.max_msg_nums);
+            return Err(Error::InvalidParameter { reason });
+        }
+        if header.attempt_id.is_some_and(|attempt| attempt.len() > ATTEMPT_BYTES_MAX) {
+            return Err(Error::InvalidParameter {
+                reason: format!("attemptId is longer than {ATTEMPT_BYTES_MAX} bytes"),
+            });
+        }
+        // Where leases end by acks alone, refusing pops would keep them for ever.
+        if self.leases.checkpoints().len() >= CHECKPOINTS_MAX && self.leases.first_hidden().is_some() {
+            let reason =
+                format!("{CHECKPOINTS_MAX} pops are not acknowledged; rocketmq_consumer_inflight_messages shows whose");
+            return Err(Error::Busy { reason });
+        }
+        Ok(())
+    }
+
+    fn polling_info(&self, command: &Command, cx: &mut Context<'_>) -> Result<Command, Error> {
+        let header = PollingInfoRequest::decode(&command.ext)?;
+        let (pair, ..) = check_readable(header.topic, header.consumer_group, cx)?;
+        let queue = Some(header.queue_id).filter(|queue| queue.0 >= 0);
+        let polls = self.polls.of(&pair).filter(|poll| poll.kind == Kind::Pop && poll.queue == queue).count();
+        let mut answer = ok();
+        PollingInfoResponse { polling_num: i32::try_from(polls).unwrap_or(i32::MAX) }.encode(&mut answer.ext);
+        Ok(answer)
+    }
+}
+
+/// A notification and a peek are pops that take nothing.
+fn as_pop(command: &Command) -> Result<(Kind, PopRequest<'_>), Error> {
+    Ok(match command.code {
+        request::NOTIFICATION => {
+            let NotificationRequest {
+                consumer_group,
+                topic,
+                queue_id,
+                poll_time,
+                born_time,
+                order,
+                attempt_id,
+                exp_type,
+                exp,
+            } = NotificationRequest::decode(&command.ext)?;
+            let whose = PopRequest { consumer_group, topic, queue_id, max_msg_nums: 1, ..PopRequest::default() };
+            (Kind::Notification, PopRequest { poll_time, born_time, order, attempt_id, exp_type, exp, ..whose })
+        }
+        request::PEEK_MESSAGE => {
+            let PeekRequest { consumer_group, topic, queue_id, max_msg_nums } = PeekRequest::decode(&command.ext)?;
+            let max_msg_nums = max_msg_nums.min(BATCH_MAX as i32);
+            (Kind::Peek, PopRequest { consumer_group, topic, queue_id, max_msg_nums, ..PopRequest::default() })
+        }
+        _ => {
+            let header = PopRequest::decode(&command.ext)?;
+            let invisible_time = LeaseTime::decode(&command.ext)?.lease_time.unwrap_or(header.invisible_time);
+            (Kind::Pop, PopRequest { invisible_time, ..header })
+        }
+    })
+}
+
+/// Whether a group may read a topic: their interned names and their settings.
+pub(super) fn check_readable(
+    topic: &str,
+    group: &str,
+    cx: &mut Context<'_>,
+) -> Result<(TopicGroup, Arc<TopicConfig>, Arc<SubscriptionGroupConfig>), Error> {
+    if !perm::is_readable(i32::from(cx.turn.config.requests.permission)) {
+        return Err(Error::BrokerNotReadable { broker: cx.turn.config.addresses.client.to_string() });
+    }
+    let (topic, config) = cx.catalogue.topic(topic).map(|(name, config)| (Arc::clone(name), Arc::clone(config)))?;
+    if !perm::is_readable(config.perm) {
+        return Err(Error::TopicNotReadable { topic: topic.to_string() });
+    }
+    let (group, settings) = cx.catalogue.group_in_use(cx.turn, group)?;
+    if !settings.consume_enable {
+        return Err(Error::GroupDisabled { group: group.to_string() });
+    }
+    if cx.catalogue.groups.is_reading_forbidden(&group, &topic) {
+        return Err(Error::GroupForbidden { group: group.to_string(), topic: topic.to_string() });
+    }
+    Ok((TopicGroup { topic, group }, config, settings))
+}
+
+fn wanted(header: &PopRequest<'_>, cx: &mut Context<'_>) -> Result<(TagFilter, Option<Arc<Filter>>), Error> {
+    let Some(expression) = header.exp.filter(|expression| !expression.is_empty()) else {
+        return Ok((TagFilter::All, None));
+    };
+    let by_properties = cx.turn.config.requests.property_filter;
+    if let Some(filter) = cx.consumption.filters.find(by_properties, header.exp_type.unwrap_or_default(), expression)? {
+        return Ok((TagFilter::All, Some(filter)));
+    }
+    let codes =
+        filter::tag_codes(expression).map_err(|error| Error::SubscriptionIllegal { reason: error.to_string() })?;
+    Ok((codes.map_or(TagFilter::All, TagFilter::codes), None))
+}
+
+/// What every answer to a pop says.
+pub(super) fn pop_header(poll: &Poll, pop_time: Millis) -> PopResponse<'static> {
+    let revive_qid = if poll.is_ordered { ORDERED_REVIVE_QUEUE } else { OWN_QUEUE };
+    PopResponse { pop_time, invisible_time: poll.invisible_time, revive_qid, ..PopResponse::default() }
+}
+
+pub(super) fn notification(has_msg: bool, polling_full: bool) -> Command {
+    let mut answer = ok();
+    NotificationResponse { has_msg, polling_full }.encode(&mut answer.ext);
+    answer
+}
+
+/// Answers a poll that gets no messages.
+pub(super) fn nothing(poll: &Poll, turn: &Turn) -> Action {
+    let code = match poll.kind {
+        Kind::Notification => {
+            return Action::Reply { to: poll.to, response: notification(false, poll.is_one_too_many) };
+        }
+        Kind::Peek => response::PULL_NOT_FOUND,
+        Kind::Pop if poll.is_one_too_many => response::POLLING_FULL,
+        Kind::Pop => response::POLLING_TIMEOUT,
+    };
+    let mut response = Command { code, remark: Some("NO_MESSAGE_IN_QUEUE".to_owned()), ..Command::default() };
+    pop_header(poll, turn.time.wall).encode(&mut response.ext);
+    Action::Reply { to: poll.to, response }
+}

@@ -1,0 +1,145 @@
+//! The time during which one broker serves those who pop, and the order of what it does in a turn.
+
+use super::journal::Journal;
+use super::polls::Polls;
+use super::reading::Harvest;
+use super::replay::ReviveLog;
+use super::revival::Revival;
+use super::{Context, Found, Notice, Progress};
+use crate::broker::consumption::leases::Leases;
+use crate::broker::consumption::leases::commits::{self, Commits};
+use crate::protocol::ids::{Millis, Moment};
+use crate::store::Arrival;
+
+/// From one round of commits to the next.
+const ROUND_MILLIS: i64 = 100;
+
+/// After a read or a write has failed.
+pub(super) const RETRY_MILLIS: i64 = 1_000;
+
+#[derive(Debug)]
+pub(super) struct Tenure {
+    pub number: u64,
+    /// Whether the log takes its records: not at a slave that acts for its master.
+    pub writes: bool,
+    /// Handles that are no newer may be a Java broker's.
+    pub began: Millis,
+    /// The table has all that the log said when it began.
+    pub is_loaded: bool,
+    pub is_stopping: bool,
+    pub leases: Leases,
+    pub polls: Polls,
+    pub log: ReviveLog,
+    pub journal: Journal,
+    pub commits: Commits,
+    pub revival: Revival,
+    harvests: Vec<Harvest>,
+    next_round: Moment,
+}
+
+impl Tenure {
+    pub fn begin(number: u64, cx: &Context<'_>) -> Tenure {
+        Tenure {
+            number,
+            writes: !cx.turn.is_slave(),
+            began: cx.turn.time.wall,
+            is_loaded: false,
+            is_stopping: false,
+            leases: Leases::default(),
+            polls: Polls::default(),
+            log: ReviveLog::new(cx.turn),
+            journal: Journal::default(),
+            commits: Commits::default(),
+            revival: Revival::default(),
+            harvests: Vec::new(),
+            next_round: cx.turn.time.steady,
+        }
+    }
+
+    pub fn arrived(&mut self, arrival: &Arrival) {
+        self.log.arrived(arrival);
+        self.polls.arrived(arrival);
+    }
+
+    /// Messages are kept for the upkeep, so that the acks of this turn come first.
+    pub fn scanned(&mut self, found: Found, cx: &mut Context<'_>) {
+        match found {
+            Found::Records(page) => self.replay(page, cx),
+            Found::Messages(harvest) => self.harvests.push(harvest),
+            Found::Originals(originals) => self.revival.found(originals, cx.turn),
+        }
+    }
+
+    pub fn upkeep(&mut self, notices: &mut Vec<Notice>, progress: Progress, cx: &mut Context<'_>) {
+        for notice in notices.drain(..) {
+            self.heed(&notice, cx);
+        }
+        self.finish_round(progress, cx);
+        self.journal.answered(progress.answered);
+        for harvest in std::mem::take(&mut self.harvests) {
+            self.grant(harvest, cx);
+        }
+        self.expire(progress, cx);
+        self.serve_polls(cx);
+        self.begin_round(cx);
+        self.write_journal(cx);
+        // Behind the journal: a checkpoint that was written after the ack of its revival would live again.
+        self.revive(cx);
+    }
+
+    /// Whether nobody pops, so that a turn has nothing to do here.
+    pub fn is_idle(&self) -> bool {
+        self.leases.cursors().is_empty()
+            && self.harvests.is_empty()
+            && self.journal.answers.is_empty()
+            && self.journal.waiting_bytes == 0
+            && self.next_deadline().is_none()
+    }
+
+    pub fn next_deadline(&self) -> Option<Moment> {
+        if !self.is_loaded {
+            return self.log.next_deadline();
+        }
+        let has_polls = self.polls.has_woken() && self.may_read();
+        let deadlines = [
+            (has_polls || !self.journal.is_empty()).then_some(Moment(0)),
+            (self.commits.is_under_way() || self.wants_round()).then_some(self.next_round),
+            self.log.next_deadline(),
+            self.polls.next_deadline(),
+            self.leases.first_hidden().map(|(until, _)| until),
+            self.revival.next_deadline(&self.leases),
+        ];
+        deadlines.into_iter().flatten().min()
+    }
+
+    fn wants_round(&self) -> bool {
+        self.commits.has_news() || self.log.has_moved
+    }
+
+    fn begin_round(&mut self, cx: &Context<'_>) {
+        let is_time = cx.turn.time.steady >= self.next_round;
+        if is_time {
+            self.next_round = cx.turn.time.steady.plus(ROUND_MILLIS);
+        }
+        if self.wants_round() && (self.is_stopping || is_time && !self.commits.is_under_way()) {
+            self.rewrite_old_checkpoints();
+            self.commits.begin(&self.leases, self.log.floors(&self.leases));
+        }
+    }
+
+    fn finish_round(&mut self, progress: Progress, cx: &mut Context<'_>) {
+        if !self.commits.is_under_way() {
+            return;
+        }
+        // A broker that stops syncs all that it has written.
+        let safe = if self.is_stopping { cx.turn.view.dispatched() } else { progress.safe };
+        let Some(round) = self.commits.finish(cx.turn.view.log_range().1, safe) else { return };
+        for (queue, position) in round.positions {
+            let cursor = self.leases.cursor_mut(&queue);
+            if !commits::commit(cx.turn.time.wall, &queue, position, cursor, &mut cx.consumption.offsets) {
+                self.follow_offset(&queue, cx);
+            }
+        }
+        self.log.commit(&round.floors, cx);
+    }
+}

@@ -1,0 +1,71 @@
+use super::*;
+use crate::protocol::topic_name::REVIVE_GROUP;
+
+#[test]
+fn a_restart_knows_what_is_finished_what_is_hidden_and_whose_handles_count() {
+    for has_offsets in [false, true] {
+        let bench = &mut broker("", &["acked", "extended", "left", "revived", "new"]);
+        let got = pop(bench, &[("maxMsgNums", "4")]);
+        ack(bench, &got[0]);
+        assert_eq!([hide(bench, &got[1], 5_000, &[]), hide(bench, &got[3], 0, &[])], [0, 0]);
+        wait(bench, 1_000);
+        restart(bench, has_offsets);
+        let mut rest = pop(bench, &[]);
+        rest.sort_by_key(|got| got.attempts);
+        assert_eq!(shown(&rest), "new revived'");
+        rest.iter().chain([&got[1]]).for_each(|got| ack(bench, got));
+        wait(bench, 2 * INVISIBLE);
+        assert_eq!(shown(&pop(bench, &[])), "left'");
+    }
+}
+
+#[test]
+fn no_offset_passes_a_message_whose_checkpoint_is_not_on_disk() {
+    let bench = &mut broker("", &["a"]);
+    bench.jobs_run = false;
+    assert_eq!(shown(&pop(bench, &[])), "a");
+    wait(bench, 2 * INVISIBLE);
+    assert_eq!(committed(bench), Some(0));
+    bench.jobs_run = true;
+    wait(bench, 3 * INVISIBLE);
+    assert_eq!(committed(bench), Some(1));
+}
+
+#[test]
+fn with_sync_flush_an_answer_waits_for_its_record() {
+    let bench = &mut broker("flushDiskType = \"SYNC_FLUSH\"", &["a"]);
+    bench.jobs_run = false;
+    let waiting = poll(bench, &[]);
+    assert_eq!(polled(bench, waiting), None);
+    bench.jobs_run = true;
+    bench.pass(1);
+    assert_eq!(polled(bench, waiting).as_deref(), Some("a"));
+}
+
+#[test]
+fn old_checkpoints_undo_neither_a_reset_nor_a_deletion() {
+    let bench = &mut broker("", &["a", "b"]);
+    pop(bench, &[]).iter().for_each(|got| ack(bench, got));
+    reset(bench, "1");
+    restart(bench, true);
+    assert_eq!(shown(&pop(bench, &[])), "b");
+    assert_eq!(answer(bench, request::DELETE_TOPIC_IN_BROKER, &[]).code, 0);
+    bench.create_topic("t");
+    ["x", "y", "z"].iter().for_each(|body| drop(bench.produce("t", 0, body, "")));
+    restart(bench, true);
+    wait(bench, 2 * INVISIBLE);
+    assert_eq!(shown(&pop(bench, &[])), "x y z");
+}
+
+#[test]
+fn one_long_lease_does_not_make_a_start_read_everything() {
+    let bench = &mut broker("", &["slow", "busy"]);
+    let got = pop(bench, &[("invisibleTime", "100000")]);
+    (0..10_100).for_each(|_| assert_eq!(hide(bench, &got[1], INVISIBLE, &[]), 0));
+    ack(bench, &got[1]);
+    wait(bench, 3 * INVISIBLE);
+    assert!(bench.machine.core.consumption.offsets.get(REVIVE, REVIVE_GROUP, QueueId(0)).unwrap().0 > 20_000);
+    restart(bench, true);
+    wait(bench, 8 * INVISIBLE);
+    assert_eq!(shown(&pop(bench, &[])), "slow'");
+}
