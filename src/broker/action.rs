@@ -298,6 +298,13 @@ pub enum AfterAppend {
         /// The topic it was delivered to.
         topic: Arc<str>,
     },
+    /// A timer came due or is copied forward, or this is the progress behind such.
+    Timer {
+        /// The topic it went to.
+        topic: Arc<str>,
+    },
+    /// A producer takes a timer back.
+    Recall(super::requests::recall::Recall),
     /// A change of the topics or groups of a DLedger group.
     Table {
         /// Which of this member's changes.
@@ -336,6 +343,8 @@ pub enum AfterCall {
     QueueEnds,
     /// This broker is under a Controller.
     Controlled(controlled::Question),
+    /// This slave is to know which timers its master has delivered.
+    Timers,
     /// Whatever comes of it.
     Nothing,
 }
@@ -350,6 +359,8 @@ pub enum AfterEscape {
         /// The place of its half message.
         offset: QueueOffset,
     },
+    /// This timer came due.
+    Timer(Box<NewMessage>),
     /// A delayed message came due.
     Delayed {
         /// Delay level, from 1.

@@ -272,6 +272,8 @@ impl Core {
                 }
                 Err(error) => actions.push(Action::Reply { to, response: error.to_response() }),
             },
+            AfterAppend::Timer { topic } => self.timer_appended(&topic, result),
+            AfterAppend::Recall(recall) => self.answer(recall.to, recall.answer(&self.turn, result), actions),
             AfterAppend::Delayed { level, offset, topic } => match result {
                 Ok(appended) => {
                     self.stats.put_took(took);
@@ -302,6 +304,7 @@ impl Core {
         requests::transaction::upkeep(self, actions);
         pop::upkeep(self, actions);
         self.ask_for_ends(actions);
+        self.keep_timers(actions);
         if self.delivers() {
             let polls = self.schedule.delays.poll(self.turn.time);
             actions.extend(polls.into_iter().map(|(level, from)| Action::ReadDelayed { level, from }));
@@ -344,6 +347,7 @@ impl Core {
                 &self.turn.config,
             ),
             self.schedule.delays.next_deadline().filter(|_| self.delivers()),
+            self.schedule.timers.next_deadline(),
             self.join_deadline(),
             self.transactions.next_deadline(),
             self.replica().and_then(|replica| replica.next_deadline(self.turn.view.log_range().1)),
@@ -430,6 +434,7 @@ impl Core {
             AfterCall::Lock { to } => lock::voted(&mut self.clients, &self.leadership, &self.turn, to, answer, actions),
             AfterCall::QueueEnds => self.ends_answered(answer, actions),
             AfterCall::Controlled(question) => self.replica_answered((question, answer), actions),
+            AfterCall::Timers => answer.iter().for_each(|answer| self.timers_told(answer)),
             AfterCall::Nothing => {}
         }
     }

@@ -111,6 +111,12 @@ impl Core {
             (AfterEscape::Half { generation, offset }, result) => {
                 self.transactions.handed_over(&self.turn, (generation, offset), result);
             }
+            (AfterEscape::Timer(message), result) => {
+                if let Err(error) = &result {
+                    tracing::warn!(broker = %self.turn.identity, topic = %message.topic, error, "timer not delivered yet");
+                }
+                self.schedule.timers.escaped(self.turn.time.steady, *message, result.is_ok());
+            }
             (AfterEscape::Delayed { level, offset }, Ok(())) => {
                 // Its bytes are counted where it is stored.
                 self.stats.handed_out(self.turn.time.steady, &self.schedule.topic, &self.schedule.group, 1, 0);
@@ -149,7 +155,7 @@ impl Core {
     }
 
     /// The message as it is delivered. Its properties stay as they are, as in Java: DELAY, REAL_TOPIC and REAL_QID too.
-    fn due_message(&self, record: &Bytes) -> Option<NewMessage> {
+    pub(super) fn due_message(&self, record: &Bytes) -> Option<NewMessage> {
         let message = RecordView::parse(record, BodyCrc::Trust).ok()?;
         let topic = message.property(key::REAL_TOPIC)?;
         let queue = self.readable_queue(topic, message.property(key::REAL_QUEUE_ID)?.parse().ok()?);

@@ -252,9 +252,29 @@ pub enum Error {
         /// Its address.
         broker: String,
     },
-    /// Messages with an exact delivery time are not served.
+    /// Messages with an exact delivery time are switched off.
     #[error("accurate timer message is not enabled, timerWheelEnable is false; use a delay level (property DELAY)")]
     TimerDisabled,
+    /// Too many timers are due at the same time.
+    #[error("timer message is under flow control: more than {max} wait for that time (timerCongestNumEachSlot)")]
+    TimerCongested {
+        /// The limit.
+        max: i32,
+    },
+    /// Recalls are switched off.
+    #[error("recall failed, operation is forbidden: recallMessageEnable is false")]
+    RecallDisabled,
+    /// They are while the broker takes no messages.
+    #[error(
+        "recall failed, broker service not available: it is read-only, and allowRecallWhenBrokerNotWriteable is false"
+    )]
+    RecallReadOnly,
+    /// The handle is none of a timer that waits here.
+    #[error("recall failed, {reason}")]
+    RecallIllegal {
+        /// Why.
+        reason: String,
+    },
     /// A message was looked up and is not there.
     #[error("look message by offset failed, {offset}")]
     MessageNotFound {
@@ -337,6 +357,10 @@ impl Error {
             | Error::NoMasterNear { .. } => response::SYSTEM_ERROR,
             Error::MessageNotFound { .. } | Error::FilterUnsupported { .. } => response::SYSTEM_ERROR,
             Error::TimerDisabled | Error::TableFull { .. } | Error::NotEnoughReplicas(_) => response::SYSTEM_ERROR,
+            Error::TimerCongested { .. } => response::SYSTEM_ERROR,
+            Error::RecallDisabled => response::NO_PERMISSION,
+            Error::RecallReadOnly => response::SERVICE_NOT_AVAILABLE,
+            Error::RecallIllegal { .. } => response::ILLEGAL_OPERATION,
             Error::CodeUnknown { .. } => response::REQUEST_CODE_NOT_SUPPORTED,
             Error::Busy { .. } | Error::Late { .. } | Error::SlaveNotReadable { .. } => response::SYSTEM_BUSY,
             Error::SlaveNotWritable { .. }

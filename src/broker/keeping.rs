@@ -16,6 +16,10 @@ impl Core {
 impl AfterAppend {
     /// Whether the append frees an old file, so that it is taken also while the disk is too full for sends.
     pub(super) fn copies_forward(&self) -> bool {
-        matches!(self, AfterAppend::Pop(written) if written.is_essential())
+        match self {
+            AfterAppend::Timer { .. } => true,
+            AfterAppend::Pop(written) => written.is_essential(),
+            _ => false,
+        }
     }
 }

@@ -189,6 +189,7 @@ impl Machine {
         match event {
             store::Event::Flushed(flushed) => self.core.handle(now, Event::Flushed(flushed), actions),
             store::Event::Failed(error) => self.store_failed(now, error.to_string(), actions),
+            store::Event::TimersDue(due) => self.core.timers_due(now, due, actions),
             store::Event::CutBack(to) => {
                 tracing::warn!(broker = %self.core.turn.identity, %to, "the log was cut back to what the leader has");
                 self.core.handle(now, Event::Replication(Incoming::Cut { to, term: None }), actions);
@@ -218,7 +219,15 @@ impl Machine {
         self.carry_out(now, actions, host);
         self.look_at_store(now, actions);
         self.carry_out(now, actions, host);
+        self.tell_wheel();
         self.store.jobs(now).into_iter().for_each(|job| host.run(job));
+    }
+
+    fn tell_wheel(&mut self) {
+        while let Some(heard) = self.core.schedule.timers.take_heard() {
+            self.store.hear_of_timers(&heard);
+        }
+        self.store.deliver_timers(self.core.timer_delivery());
     }
 
     fn carry_out(&mut self, now: Now, actions: &mut Vec<Action>, host: &mut impl Host) {

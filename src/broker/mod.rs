@@ -67,6 +67,7 @@ pub mod stats;
 mod survey;
 #[cfg(test)]
 mod testing;
+mod timing;
 pub mod transactions;
 pub mod turn;
 pub mod unique_ids;

@@ -247,6 +247,7 @@ pub fn open(
         revocable_commits: config.controller_mode.is_some(),
         copies_anew: copies_anew(&**disk, config),
         owner: Some((who, seed)),
+        timers: Some(config.timers.clone()).filter(|timers| timers.enabled),
         open_files_max: config.limits.open_files,
         ..store::Options::new(config.store.clone(), config.delay_levels.clone())
     };

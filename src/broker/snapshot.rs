@@ -17,6 +17,7 @@ use crate::protocol::ids::{BrokerIdentity, Millis, Now, QueueId, QueueOffset};
 use crate::protocol::sys_flag::perm;
 use crate::protocol::topic_name;
 use crate::store::Usage;
+use crate::store::timers;
 
 pub use super::catalogue::creations::{CREATION_MILLIS_BOUNDS, Creation, CreationTimes};
 use super::catalogue::table::Table as _;
@@ -84,6 +85,10 @@ pub struct Snapshot {
     pub lags: Vec<GroupLag>,
     /// Positions and sizes of the store.
     pub store: Usage,
+    /// Its timer wheel, if it has one.
+    pub timers: Option<Arc<timers::Figures>>,
+    /// The timers of topics.
+    pub timers_by_topic: Vec<(Arc<str>, timers::TopicTimers)>,
     /// Sends the store refused.
     pub puts_failed: u64,
     /// Pulls that found nothing.
@@ -207,6 +212,12 @@ impl Core {
             topics.extend(self.catalogue.topics.names().filter(|topic| self.stats.topic(topic).is_none()).cloned());
         }
         let cursor = Cursor::Topics(topics);
+        let timers = self.turn.view.timers();
+        let timers_by_topic = timers
+            .iter()
+            .flat_map(|wheel| wheel.of_topics(self.catalogue.topics.names()))
+            .take(TOPICS_SHOWN_MAX)
+            .collect();
         let snapshot = Snapshot {
             identity: self.turn.identity.clone(),
             role: self.turn.role,
@@ -227,6 +238,8 @@ impl Core {
             consumers: Vec::new(),
             lags: Vec::new(),
             store: self.turn.view.usage(),
+            timers,
+            timers_by_topic,
             puts_failed: self.stats.put_failed,
             pulls_missed: self.stats.missed.total(),
             put_latency: self.stats.put_latency().clone(),

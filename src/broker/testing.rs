@@ -113,7 +113,8 @@ impl Bench {
         let folder = tempfile::tempdir().unwrap();
         let config = broker(folder.path(), lines);
         let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
-        let options = Options::new(config.store.clone(), config.delay_levels.clone());
+        let timers = Some(config.timers.clone()).filter(|timers| timers.enabled);
+        let options = Options { timers, ..Options::new(config.store.clone(), config.delay_levels.clone()) };
         let store = Store::open(options, Arc::clone(&disk), STARTED, &Progress::default()).unwrap();
         let core = Core::new(config, store.view(), &Loaded::default(), STARTED, 7).unwrap();
         let mut bench = Bench {

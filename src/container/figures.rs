@@ -37,7 +37,8 @@ pub(super) fn sources(owner: &Owner, broker: &Arc<Snapshot>) -> Vec<Source> {
         })
     };
     let longest = broker.incoming.len().max(broker.outgoing.len()).max(broker.lags.len());
-    let whole = [add_broker, add_replication, add_store, add_transactions, add_creations, add_clients].map(source);
+    let whole =
+        [add_broker, add_replication, add_store, add_timers, add_transactions, add_creations, add_clients].map(source);
     whole.into_iter().chain((0..longest).step_by(PIECE).map(piece)).collect()
 }
 
@@ -90,6 +91,29 @@ fn add_store(page: &mut Exposition, owner: &Owner, broker: &Snapshot) {
     }
     page.add(&series::DISK_USED, Some(owner), &[], store.disk_used_ratio);
     page.add(&series::QUEUES_DISK_USED, Some(owner), &[], store.queues_disk_used_ratio);
+}
+
+fn add_timers(page: &mut Exposition, owner: &Owner, broker: &Snapshot) {
+    let Some(wheel) = &broker.timers else { return };
+    let values = [
+        (&series::TIMER_ENQUEUE_LAG, wheel.enqueue_lag),
+        (&series::TIMER_ENQUEUE_LATENCY, wheel.enqueue_lag_millis),
+        (&series::TIMER_DEQUEUE_LAG, wheel.all.waiting.max(0)),
+        (&series::TIMER_DEQUEUE_LATENCY, wheel.dequeue_lag_millis),
+    ];
+    for (family, value) in values {
+        page.add(family, Some(owner), &LOCAL_DISK, signed(value));
+    }
+    let [kind, medium] = LOCAL_DISK;
+    for (bound, timers) in crate::store::timers::BOUNDS_SECONDS.iter().zip(wheel.due_within) {
+        page.add(&series::TIMER_MESSAGE_SNAPSHOT, Some(owner), &[kind, medium, &bound.to_string()], signed(timers));
+    }
+    for (topic, timers) in &broker.timers_by_topic {
+        let labels = [kind, medium, topic];
+        page.add(&series::TIMING_MESSAGES, Some(owner), &labels, signed(timers.waiting));
+        page.add(&series::TIMER_ENQUEUED, Some(owner), &labels, count(timers.enqueued));
+        page.add(&series::TIMER_DEQUEUED, Some(owner), &labels, count(timers.dequeued));
+    }
 }
 
 fn add_incoming(page: &mut Exposition, owner: &Owner, topics: &[TopicCounts]) {

@@ -134,6 +134,22 @@ families! {
         "Bytes written and not in the consume queues yet.";
     STORAGE_MESSAGE_RESERVE_TIME = "rocketmq_storage_message_reserve_time_milliseconds" Gauge Broker ["storage_type", "storage_medium"]
         "Age of the oldest message.";
+    TIMER_ENQUEUE_LAG = "rocketmq_timer_enqueue_lag" Gauge Broker ["storage_type", "storage_medium"]
+        "Timers stored and not in the wheel yet. A broker has the series of timers from its first timer on.";
+    TIMER_ENQUEUE_LATENCY = "rocketmq_timer_enqueue_latency_milliseconds" Gauge Broker ["storage_type", "storage_medium"]
+        "How far the wheel is behind the timers that are stored.";
+    TIMER_DEQUEUE_LAG = "rocketmq_timer_dequeue_lag" Gauge Broker ["storage_type", "storage_medium"]
+        "Timers in the wheel, due or not, as in Java.";
+    TIMER_DEQUEUE_LATENCY = "rocketmq_timer_dequeue_latency_milliseconds" Gauge Broker ["storage_type", "storage_medium"]
+        "For how long the oldest timer has been due.";
+    TIMING_MESSAGES = "rocketmq_timing_messages" Gauge Broker ["storage_type", "storage_medium", "topic"]
+        "Timers that wait, less the recalls that do.";
+    TIMER_ENQUEUED = "rocketmq_timer_enqueue_total" Counter Broker ["storage_type", "storage_medium", "topic"]
+        "Timers and recalls that have entered the wheel.";
+    TIMER_DEQUEUED = "rocketmq_timer_dequeue_total" Counter Broker ["storage_type", "storage_medium", "topic"]
+        "Timers and recalls that have left it: delivered, recalled or copied forward.";
+    TIMER_MESSAGE_SNAPSHOT = "rocketmq_timer_message_snapshot" Gauge Broker ["storage_type", "storage_medium", "timer_bound_s"]
+        "Timers and recalls that are due within so many seconds, and not within the bound before.";
 
     BROKER_UP = "mqcontainer_broker_up" Gauge Broker []
         "1 while the broker does what it is there for, else 0: a master takes messages, a member of a DLedger group takes them or knows the leader that does, a slave serves.";

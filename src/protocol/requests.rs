@@ -145,6 +145,7 @@ table! {
         SEND_MESSAGE_V2                          | Send    | Write;
         SEND_BATCH_MESSAGE                       | Send    | Write;
         END_TRANSACTION                          | Send    | Write;
+        RECALL_MESSAGE                           | Send    | Write;
         SEND_REPLY_MESSAGE                       | Send    | Write;
         SEND_REPLY_MESSAGE_V2                    | Send    | Write;
         CONSUMER_SEND_MSG_BACK                   | Send    | GiveBack;
@@ -338,9 +339,7 @@ mod tests {
     ];
 
     /// What Java serves and this program refuses.
-    const REFUSED: [&[i32]; 8] = [
-        // Recalled messages.
-        &[RECALL_MESSAGE],
+    const REFUSED: [&[i32]; 7] = [
         // POP in RocksDB.
         &[POP_ROLLBACK],
         &[QUERY_ASSIGNMENT, SET_MESSAGE_REQUEST_MODE],

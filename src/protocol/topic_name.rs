@@ -48,6 +48,8 @@ pub const OFFSET_MOVED_EVENT: &str = "OFFSET_MOVED_EVENT";
 pub const ROCKSDB_OFFSET: &str = "CHECKPOINT_TOPIC";
 /// Messages of the timer wheel.
 pub const WHEEL_TIMER: &str = "rmq_sys_wheel_timer";
+/// Which of them are delivered. Not in the table of topics; Java passes it over.
+pub const TIMER_PROGRESS: &str = "rmq_sys_timer_progress";
 /// Check points of pops, followed by the cluster.
 pub const REVIVE_LOG_PREFIX: &str = "rmq_sys_REVIVE_LOG_";
 /// The group whose offsets say how much of that topic is done with.
@@ -80,7 +82,8 @@ const SYSTEM: [&str; 12] = [
     ROCKSDB_OFFSET,
 ];
 
-const NOT_TO_SEND: [&str; 11] = [
+const NOT_TO_SEND: [&str; 12] = [
+    TIMER_PROGRESS,
     SCHEDULE,
     TRANSACTION_HALF,
     ROCKSDB_TRANSACTION_HALF,

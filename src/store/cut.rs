@@ -26,6 +26,7 @@ use super::record::{self, Found};
 use super::recovery::cut_index;
 use super::shared::Shared;
 use super::store::{Event, Store};
+use super::timers;
 use super::view::store_time_of;
 use super::walk::walk;
 use crate::env::Disk;
@@ -157,6 +158,9 @@ impl Store {
     /// The cut is done: the owner's positions follow.
     pub(super) fn cut_done(&mut self, done: &CutDone, events: &mut Vec<Event>) {
         (self.cut, self.ends_known) = (None, None);
+        if done.end < self.follow.dispatched() {
+            self.timers = timers::Owner::new(&self.shared);
+        }
         self.writer.cut_back(done.end);
         if self.shared.options.revocable_commits {
             self.flush.revoke(done.end);
@@ -181,6 +185,7 @@ pub(super) fn cut_back(
     let (units, shortened) = cut_queues(shared, end)?;
     let checkpoint = lower(shared, disk, end, checkpoint)?;
     durable::lower(disk, &durable::path(&shared.options.store), end)?;
+    timers::cut_back(shared, disk, end)?;
     erase_behind(shared, disk, end)?;
     for queue in &shortened {
         shared.queues.trim(disk, queue)?;

@@ -9,6 +9,12 @@ use crate::protocol::ids::PhysicalOffset;
 /// Why a store cannot be opened or cannot go on.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
+    /// The timer log is not as it was written.
+    #[error("{} is damaged or missing", path.display())]
+    TimerLogDamaged {
+        /// Its file.
+        path: PathBuf,
+    },
     /// A call of the file system failed.
     #[error("cannot {action} {}: {source}", path.display())]
     Io {

@@ -17,6 +17,7 @@ use super::numbers::{self, Numbered};
 use super::reserve;
 use super::retention::{self, Disks, SegmentAge};
 use super::shared::Shared;
+use super::timers::{Step, Stepped};
 use crate::env::{DeviceId, Disk, LockGuard};
 use crate::protocol::ids::{Millis, PhysicalOffset};
 
@@ -77,6 +78,8 @@ pub(super) enum Work {
     SetAside { from: PhysicalOffset, folder: PathBuf },
     /// Cut the end of the log back.
     CutBack { to: PhysicalOffset, checkpoint: Checkpoint },
+    /// A step of the timer wheel.
+    Wheel(Box<Step>),
     /// The last job.
     Stop(Stop),
 }
@@ -102,6 +105,7 @@ pub(super) struct Settle {
 pub(super) struct Stop {
     pub(super) sync: (PhysicalOffset, PhysicalOffset),
     pub(super) tails: WriteTails,
+    pub(super) wheel: Option<Box<Step>>,
     /// All that was written is in the queues: the next start needs no recovery.
     pub(super) clean: bool,
     pub(super) lock: Option<Box<dyn LockGuard>>,
@@ -120,6 +124,7 @@ pub(super) enum Done {
     Count(Result<Numbered, Error>),
     SetAside(Result<(), Error>),
     CutBack(Result<CutDone, Error>),
+    Wheel(Box<Stepped>),
     Stop(Result<(), Error>),
 }
 
@@ -163,6 +168,7 @@ impl Job {
             Work::Count { .. } => "count queues",
             Work::SetAside { .. } => "set log aside",
             Work::CutBack { .. } => "cut log back",
+            Work::Wheel(_) => "turn timer wheel",
             Work::Stop(_) => "stop",
         }
     }
@@ -202,6 +208,7 @@ impl Job {
             Work::Count { from, to, deleted } => Done::Count(numbers::count(shared, from, to, &deleted)),
             Work::SetAside { from, folder } => Done::SetAside(aside::keep(shared, disk, from, &folder)),
             Work::CutBack { to, checkpoint } => Done::CutBack(cut::cut_back(shared, disk, to, checkpoint)),
+            Work::Wheel(step) => Done::Wheel(Box::new(step.run(disk))),
             Work::Stop(stop) => Done::Stop(stop.run(shared, disk)),
         };
         JobDone { done }
@@ -397,6 +404,9 @@ pub(super) fn delete_topics(
 impl Stop {
     fn run(self, shared: &Shared, disk: &dyn Disk) -> Result<(), Error> {
         sync_log(shared, self.sync.0, self.sync.1)?;
+        if let Some(wheel) = self.wheel {
+            wheel.close(disk);
+        }
         if let Some(failure) = self.tails.run(shared, disk).failure {
             return Err(failure);
         }

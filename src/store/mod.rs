@@ -7,6 +7,7 @@
 //!     v                        v
 //!  follow ---> consumequeue/TOPIC/QUEUE/...  (memory tail, written by jobs)  ---> Arrival wakes long polls
 //!         \--> index/yyyyMMddHHmmssSSS       (memory keys, written by jobs)
+//!  timers/ --> timerlog/, timerwheel, config/timercheck: the timer topic by time, kept by a job of its own
 //!  append_raw (a follower: its master's bytes, whole records only) takes the place of append; role: who assigns numbers
 //!  View ----> queue unit -> record, from many tasks, without locks held across I/O
 //!  checkpoint: up to where all of it is durable          abort: a broker runs or crashed          lock: one process
@@ -69,6 +70,7 @@ mod shared;
 mod store;
 mod tail;
 mod time_search;
+pub mod timers;
 mod told;
 mod upkeep;
 mod view;

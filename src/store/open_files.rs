@@ -16,6 +16,8 @@ pub(super) enum FileId {
     Queue(u64, i64),
     /// The index file with this name.
     Index(u64),
+    /// The file of the timer log that starts at this byte.
+    Timer(i64),
 }
 
 /// Open files by id.

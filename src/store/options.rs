@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::owner::Owner;
-use crate::config::{DelayLevels, STORE_FILES, StoreOptions};
+use crate::config::{DelayLevels, STORE_FILES, StoreOptions, Timers};
 
 /// Physical memory that is assumed when the shell does not say how much there is.
 const PHYSICAL_MEMORY_BYTES: u64 = 4 << 30;
@@ -15,6 +15,8 @@ pub struct Options {
     pub store: StoreOptions,
     /// `messageDelayLevel`: due times of the delay topic's consume queues.
     pub delay_levels: DelayLevels,
+    /// How timers are kept; with none they are only records of the log.
+    pub timers: Option<Timers>,
     /// Bytes of physical memory: how far behind the end of the log a message still counts as cached.
     pub physical_memory_bytes: u64,
     /// Files of this store that may be open at a time.
@@ -46,6 +48,7 @@ impl Options {
         Options {
             store,
             delay_levels,
+            timers: None,
             physical_memory_bytes: PHYSICAL_MEMORY_BYTES,
             open_files_max: STORE_FILES,
             commits: None,

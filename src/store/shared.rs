@@ -14,6 +14,7 @@ use super::log::Log;
 use super::open_files::OpenFiles;
 use super::options::Options;
 use super::retention::Disks;
+use super::timers::Published;
 use super::told::Told;
 use crate::config::StoreOptions;
 use crate::env::{Disk, DiskSpace, Volume};
@@ -32,6 +33,7 @@ pub(super) struct Shared {
     pub(super) blocks: Blocks,
     pub(super) queues: Queues,
     pub(super) index: Index,
+    pub(super) timers: Published,
     /// Topics of which the log has messages that are gone.
     pub(super) deletions: Deletions,
     /// Copies of the owner's positions, for reports.
@@ -74,6 +76,7 @@ impl Shared {
             blocks: Blocks::default(),
             queues,
             index,
+            timers: Published::default(),
             deletions,
             flushed: AtomicI64::new(end),
             dispatched: AtomicI64::new(end),

@@ -16,6 +16,7 @@ use super::options::millis;
 use super::recovery::Outcome;
 use super::role::Role;
 use super::shared::Shared;
+use super::timers::{self, Due};
 use super::upkeep::{TAIL_UNITS_MAX, Upkeep};
 use super::view::View;
 use crate::config::StoreOptions;
@@ -44,6 +45,8 @@ pub enum Event {
     NotSetAside(Error),
     /// The store assigns numbers and takes messages from now on ([`Store::lead`]).
     Leading,
+    /// Timers are to be delivered ([`Store::deliver_timers`]).
+    TimersDue(Due),
     /// The last job is done; nothing may be asked of the store any more.
     Stopped,
 }
@@ -58,6 +61,7 @@ pub struct Store {
     pub(super) flush: Flush,
     pub(super) follow: Follow,
     pub(super) upkeep: Upkeep,
+    pub(super) timers: timers::Owner,
     /// Changes of the tables of its group that were dispatched and not taken yet.
     changes: Vec<(PhysicalOffset, Bytes)>,
     /// Those that were not dispatched when this store began to lead.
@@ -69,7 +73,7 @@ pub struct Store {
     /// It was opened with less than its group had committed.
     lacks_committed: bool,
     disk_full: Option<String>,
-    stopping: bool,
+    pub(super) stopping: bool,
     lock: Option<Box<dyn LockGuard>>,
     damaged: Option<PhysicalOffset>,
     lacks_messages: bool,
@@ -96,6 +100,7 @@ impl Store {
             flush,
             follow: Follow::new(dispatched, newest_time),
             upkeep: Upkeep::new(&shared, checkpoint, dispatched, now, unsynced_files, unsynced_index),
+            timers: timers::Owner::new(&shared),
             changes: Vec::new(),
             tail_changes: Vec::new(),
             kept_from: None,
@@ -219,6 +224,7 @@ impl Store {
             self.upkeep.unsynced_files.retain(|_, file| !file.queue.is_deleted());
             self.upkeep.topics_to_delete.append(&mut news.gone);
         }
+        self.look_for_timers(arrivals);
         self.shared.dispatched.store(self.follow.dispatched().0, Ordering::Release);
         assert!(self.follow.dispatched() <= self.flush.confirmed(), "nothing is dispatched above confirmed");
         match stuck {
@@ -286,6 +292,11 @@ impl Store {
             self.upkeep.steps.see(now, millis(reserved));
             jobs.push(self.job(Work::Survey));
         }
+        if !self.stopping
+            && let Some(step) = self.wheel_work(now)
+        {
+            jobs.push(self.job(Work::Wheel(step)));
+        }
         if let Some(work) = self.upkeep_work(now) {
             self.upkeep.running = true;
             jobs.push(self.job(work));
@@ -313,7 +324,10 @@ impl Store {
         if self.is_cutting() {
             return self.is_quiet().then_some(Moment(0));
         }
-        [self.flush.deadline(), self.survey_deadline(), self.upkeep_deadline()].into_iter().flatten().min()
+        [self.flush.deadline(), self.survey_deadline(), self.upkeep_deadline(), self.wheel_deadline()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Takes the result of a job.
@@ -379,6 +393,7 @@ impl Store {
                 self.cut = None;
                 self.fail(error, &mut events);
             }
+            Done::Wheel(stepped) => self.wheel_stepped(*stepped, &mut events),
             Done::Stop(Ok(())) => events.push(Event::Stopped),
             Done::Stop(Err(error)) => {
                 self.fail(error, &mut events);
@@ -450,7 +465,11 @@ impl Store {
     /// Whether no job runs, but for one that cuts the log back.
     pub(super) fn is_quiet(&self) -> bool {
         let upkeep = self.upkeep.running || self.upkeep.surveying || self.upkeep.creating_segment.is_some();
-        !self.flush.is_running() && !self.follow.is_reading() && !self.upkeep.counting && !upkeep
+        !self.flush.is_running()
+            && !self.follow.is_reading()
+            && !self.upkeep.counting
+            && !upkeep
+            && !self.timers.is_running
     }
 
     /// Takes no more writes, and wants everything durable now: run [`Store::jobs`] until [`Store::is_drained`].
@@ -468,7 +487,8 @@ impl Store {
         let tails =
             if healthy { self.tails(now, clean) } else { WriteTails { queues: None, index_name: None, settle: None } };
         let sync = if healthy { (self.flush.flushed(), self.flush.written()) } else { Default::default() };
-        let stop = Stop { sync, tails, clean, lock: self.lock.take() };
+        let wheel = self.wheel_step(now, None).filter(|_| healthy);
+        let stop = Stop { sync, tails, wheel, clean, lock: self.lock.take() };
         self.job(Work::Stop(stop))
     }
 

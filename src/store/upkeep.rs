@@ -181,7 +181,7 @@ impl Store {
 
     /// The oldest record that the owner still needs: retention waits until it is copied forward ([`super::View::expiring`]).
     pub fn need_from(&mut self, position: Option<PhysicalOffset>) {
-        self.upkeep.needed.set(position);
+        self.upkeep.needed.set(position.into_iter().chain(self.timers_need()).min());
     }
 
     /// Deletes the queue and index files all of whose entries point to deleted log files (code 306); retention does so only

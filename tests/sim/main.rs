@@ -33,4 +33,5 @@ mod member;
 mod network;
 mod seeds;
 mod surroundings;
+mod timers;
 mod world;

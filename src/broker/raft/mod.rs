@@ -23,7 +23,7 @@ pub(super) mod entry;
 mod file;
 pub(super) mod leaving;
 mod offsets;
-mod table_record;
+pub(super) mod table_record;
 pub(super) mod tables;
 
 use crate::protocol::topic_name;

@@ -113,7 +113,7 @@ impl Changed {
 }
 
 /// A message that a member writes for its group.
-pub(super) fn system_message(
+pub(in crate::broker) fn system_message(
     topic: &'static str,
     now: Millis,
     host: SocketAddr,

@@ -88,8 +88,8 @@ impl Core {
             request::GET_ALL_CONSUMER_OFFSET => broker_admin::all_consumer_offsets(consumption).into(),
             request::GET_ALL_DELAY_OFFSET => broker_admin::all_delay_offsets(schedule).into(),
             request::GET_ALL_MESSAGE_REQUEST_MODE => broker_admin::no_request_modes().into(),
-            request::GET_TIMER_CHECK_POINT => timer::checkpoint(turn.time.wall).into(),
-            request::GET_TIMER_METRICS => timer::metrics().into(),
+            request::GET_TIMER_CHECK_POINT => timer::checkpoint(turn).into(),
+            request::GET_TIMER_METRICS => timer::metrics(catalogue, turn).into(),
             code => return Err(Error::CodeUnknown { code }),
         })
     }

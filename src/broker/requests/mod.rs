@@ -20,6 +20,7 @@ mod lookup;
 pub mod offset;
 pub mod pull;
 pub mod query;
+pub mod recall;
 pub mod reply;
 mod runtime_info;
 pub mod send;
@@ -147,6 +148,10 @@ impl Core {
             }
             request::POP_MESSAGE..=request::POLLING_INFO | request::BATCH_ACK_MESSAGE => {
                 return later(super::pop::request(self, to, from, command, actions));
+            }
+            request::RECALL_MESSAGE => {
+                actions.push(recall::recall(&self.catalogue, &self.turn, (to, self.goal(true)?), from, command)?);
+                return Ok(Outcome::Later);
             }
             own::WATCH_TABLES => return later(self.watch_tables(to, command, actions)),
             request::CONSUMER_SEND_MSG_BACK => return later(self.send_back(now, to, command, actions)),

@@ -18,6 +18,7 @@ use crate::broker::answers::{After, Answer};
 use crate::broker::clients::Clients;
 use crate::broker::core::{Client, Core};
 use crate::broker::error::Error;
+use crate::broker::schedule::timer;
 use crate::broker::stats::MessageKind;
 use crate::broker::turn::Turn;
 use crate::protocol::codes::{request, response};
@@ -62,11 +63,10 @@ impl Core {
         if directives.prepares_transaction {
             return Err(Error::TransactionRejected { broker: self.turn.config.addresses.client.to_string() });
         }
-        self.check_kind(&directives)?;
         let asked = if header.queue_id.0 < 0 { self.next_queue(config.write_queue_nums) } else { header.queue_id };
         let (mut queue, mut properties) = (asked, given.to_owned());
         self.delay(directives.delay_level, &mut topic, &mut queue, &mut properties);
-        let message = NewMessage {
+        let mut message = NewMessage {
             topic,
             queue,
             flag: header.flag,
@@ -79,6 +79,7 @@ impl Core {
             properties: properties.into(),
             body: command.body.to_bytes(),
         };
+        timer::hold(&self.turn, &mut message)?;
         let kind = message_kind(&directives, directives.delay_level);
         let push = pushed(&self.turn, &header, client, message.body.clone());
         let reply = Box::new(Reply { to, queue: asked, kind, waits_for_store: directives.waits_for_store, message });

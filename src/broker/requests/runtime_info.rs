@@ -92,11 +92,12 @@ fn put_store(turn: &Turn, table: &mut Table) {
     table.put("consumeQueueDiskRatio", double(usage.queues_disk_used_ratio));
     table.put("commitLogMinOffset", usage.first);
     table.put("commitLogMaxOffset", usage.written);
-    for key in ["timerReadBehind", "timerOffsetBehind", "timerCongestNum"] {
-        table.put(key, 0);
-    }
-    table.put("timerEnqueueTps", "0.0");
-    table.put("timerDequeueTps", "0.0");
+    let wheel = turn.view.timers().unwrap_or_default();
+    table.put("timerReadBehind", wheel.dequeue_lag_millis / 1_000);
+    table.put("timerOffsetBehind", wheel.enqueue_lag);
+    table.put("timerCongestNum", wheel.all.waiting.max(0));
+    table.put("timerEnqueueTps", format_args!("{}.0", wheel.enqueue_rate));
+    table.put("timerDequeueTps", format_args!("{}.0", wheel.dequeue_rate));
 }
 
 /// Requests of all kinds share one mailbox here, which is empty while the broker decides: nothing waits by kind.

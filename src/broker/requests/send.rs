@@ -17,6 +17,7 @@ use crate::broker::answers::{After, Answer};
 use crate::broker::catalogue::topics::NewTopic;
 use crate::broker::core::{Client, Core};
 use crate::broker::error::Error;
+use crate::broker::schedule::timer;
 use crate::broker::stats::MessageKind;
 use crate::broker::transactions::Prepared;
 use crate::protocol::batch;
@@ -50,6 +51,8 @@ pub struct Sent {
     queue: QueueId,
     /// UNIQ_KEY; none for a batch.
     unique_key: Option<ShortText>,
+    /// Of a timer.
+    recall_handle: Option<Box<str>>,
     /// The fields of the request, which nobody needs any more: memory for those of the answer.
     spent: ExtFields,
     /// What the answer waits for.
@@ -154,7 +157,6 @@ impl Core {
         let given = header.properties.unwrap_or_default();
         let directives = Directives::of(given);
         let is_half = super::transaction::begins(header, &directives)?;
-        self.check_kind(&directives)?;
         let asked = if header.queue_id.0 < 0 { self.next_queue(config.write_queue_nums) } else { header.queue_id };
         let mut properties = self.with_room_for_brokers(given);
         let dead = self.redirect_retry(header, command, &mut properties)?;
@@ -177,6 +179,8 @@ impl Core {
             properties: properties.into(),
             body: command.body.to_bytes(),
         };
+        let slot = if directives.timed { timer::hold(&self.turn, &mut message)? } else { None };
+        let recall_handle = slot.and_then(|slot| super::recall::handle(&self.turn, header.topic, slot, &unique_key));
         let half =
             is_half.then(|| self.transactions.prepare(&self.turn, header.producer_group, &mut message)).transpose()?;
         let topic = Arc::clone(&message.topic);
@@ -187,6 +191,7 @@ impl Core {
             half,
             queue: asked,
             unique_key: Some(unique_key),
+            recall_handle,
             spent: ExtFields::default(),
             goal,
         };
@@ -227,15 +232,6 @@ impl Core {
                 unique.as_str().into()
             }
         }
-    }
-
-    /// What this broker does not serve is refused, never stored as something else.
-    pub(super) fn check_kind(&self, given: &Directives<'_>) -> Result<(), Error> {
-        // With a delay level the exact time is ignored, as in Java.
-        if given.delay_level <= 0 && given.timed {
-            return Err(Error::TimerDisabled);
-        }
-        Ok(())
     }
 
     /// A message a consumer sends to its retry topic goes to the dead letter topic when it was tried too often, or when
@@ -318,7 +314,17 @@ impl Core {
         let shared = header.properties.unwrap_or_default();
         let goal = self.goal(Directives::of(shared).waits_for_store)?;
         let kind = MessageKind::Normal;
-        let sent = Sent { to, topic, kind, half: None, queue, unique_key: None, spent: ExtFields::default(), goal };
+        let sent = Sent {
+            to,
+            topic,
+            kind,
+            half: None,
+            recall_handle: None,
+            queue,
+            unique_key: None,
+            spent: ExtFields::default(),
+            goal,
+        };
         Ok((Append { messages }, sent))
     }
 
@@ -369,6 +375,7 @@ impl Core {
             queue_id: sent.queue,
             queue_offset: appended.queue_offset,
             transaction_id: sent.unique_key.as_deref(),
+            recall_handle: sent.recall_handle.as_deref(),
             ..SendResponse::default()
         }
         .encode(&mut answer.ext);
@@ -394,7 +401,7 @@ pub(super) fn sys_flag_of(header: &SendRequest<'_>, config: &TopicConfig) -> i32
 pub(super) fn message_kind(given: &Directives<'_>, delay_level: i32) -> MessageKind {
     if given.ordered {
         MessageKind::Fifo
-    } else if delay_level > 0 {
+    } else if delay_level > 0 || given.timed {
         MessageKind::Delay
     } else {
         MessageKind::Normal

@@ -12,9 +12,10 @@ use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::protocol::ha::Epoch;
 use crate::protocol::headers::broker_admin::{EpochCacheResponse, ExchangeHaInfo};
-use crate::protocol::ids::{BrokerId, Millis, Moment, PhysicalOffset};
+use crate::protocol::ids::{BrokerId, Millis, Moment, PhysicalOffset, QueueId};
 use crate::protocol::json;
 use crate::protocol::requests::Needs;
+use crate::protocol::topic_name::WHEEL_TIMER;
 use crate::replication::epochs::Epochs;
 
 use super::copies::is_link_of;
@@ -97,6 +98,7 @@ impl Core {
             joining.leads();
         }
         let end = self.turn.view.log_range().1;
+        joining.has_timers = self.turn.view.queue_range(WHEEL_TIMER, QueueId(0)).max.0 > 0;
         // A slave that stands apart has looked at its master, and serves what it has.
         let following = self.leadership.replicas.following.is_some() || self.leadership.replicas.apart.is_some();
         let is_slave = self.turn.identity.id != BrokerId::MASTER;
@@ -163,6 +165,7 @@ impl Core {
             Question::Topics => request::GET_ALL_TOPIC_CONFIG,
             Question::Groups => request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG,
             Question::DelayOffsets => request::GET_ALL_DELAY_OFFSET,
+            Question::Timers => request::GET_TIMER_CHECK_POINT,
             Question::ConsumerOffsets => request::GET_ALL_CONSUMER_OFFSET,
         };
         let mut command = Command { code, ..Command::default() };
@@ -182,8 +185,8 @@ impl Core {
     ) {
         let answer = answer.and_then(|answer| match answer.code {
             response::SUCCESS => Ok(answer),
-            // A Java slave whose master no controller chooses has nothing to say of its log.
-            _ if question == Question::Log => Ok(Command::default()),
+            // A Java slave whose master no controller chooses has nothing to say of its log, and one without a wheel of timers.
+            _ if matches!(question, Question::Log | Question::Timers) => Ok(Command::default()),
             code => Err(format!("code {code}: {}", answer.remark.as_deref().unwrap_or("no remark"))),
         });
         let taken = answer.and_then(|answer| self.take_answer(now, question, &answer, actions));
@@ -230,6 +233,7 @@ impl Core {
                 self.schedule.delays.raise(&answer.body.to_bytes()).map_err(|error| error.to_string())?;
                 self.resume_delays();
             }
+            Question::Timers => self.timers_told(answer),
             Question::ConsumerOffsets => {
                 let offsets = ConsumerOffsets::from_json(&answer.body.to_bytes()).map_err(|error| error.to_string())?;
                 let topics = &self.catalogue.topics;

@@ -4,7 +4,7 @@
 //! master: for each other member, by id:  1007 "what is in your log?" -> more than here: fetch it -> next
 //!         then lead: a new epoch begins where the log ends, and followers are let in
 //!         for each other member, by id:  906 "follow me" -> its link stands -> its topics and groups, if they are newer
-//!                                        -> its delay offsets, its consumer offsets -> next
+//!                                        -> its delay offsets, its timers, its consumer offsets -> next
 //! slave:  906 to the master, "where is your log?" -> the link stands -> online
 //! nobody else, or a slave without a master: online at once
 //! any failure: again after a second, with the members of that moment
@@ -63,6 +63,8 @@ pub enum Question {
     Groups,
     /// 45.
     DelayOffsets,
+    /// 60.
+    Timers,
     /// 43.
     ConsumerOffsets,
 }
@@ -109,6 +111,7 @@ enum Stage {
     Topics,
     Groups,
     DelayOffsets,
+    Timers,
     ConsumerOffsets,
 }
 
@@ -129,6 +132,8 @@ pub struct Joining {
     done: BTreeSet<BrokerId>,
     current: Option<(BrokerId, Stage)>,
     asking: bool,
+    /// Whether the log has timers, of which a slave may have delivered some.
+    pub(super) has_timers: bool,
     retry_at: Moment,
     failure: Option<String>,
     /// Who has failed so far, and who did last.
@@ -152,6 +157,7 @@ impl Joining {
             done: BTreeSet::new(),
             current: None,
             asking: false,
+            has_timers: false,
             retry_at: Moment(i64::MIN),
             failure: None,
             failed: BTreeSet::new(),
@@ -247,6 +253,7 @@ impl Joining {
             Stage::Topics => Question::Topics,
             Stage::Groups => Question::Groups,
             Stage::DelayOffsets => Question::DelayOffsets,
+            Stage::Timers => Question::Timers,
             Stage::ConsumerOffsets => Question::ConsumerOffsets,
             Stage::Exchange | Stage::Link { .. } => Question::Exchange,
         };
@@ -339,7 +346,8 @@ impl Joining {
             }
             (Ok(_), Stage::Topics) => self.current = Some((member, Stage::Groups)),
             (Ok(_), Stage::Groups) => self.current = Some((member, Stage::DelayOffsets)),
-            (Ok(_), Stage::DelayOffsets) => self.current = Some((member, Stage::ConsumerOffsets)),
+            (Ok(_), Stage::DelayOffsets) if self.has_timers => self.current = Some((member, Stage::Timers)),
+            (Ok(_), Stage::DelayOffsets | Stage::Timers) => self.current = Some((member, Stage::ConsumerOffsets)),
             (Ok(_), Stage::ConsumerOffsets) => {
                 self.done.insert(member);
                 self.current = None;

@@ -4,14 +4,16 @@
 
 pub mod delay;
 pub mod timer;
+pub mod timer_delivery;
 
 use std::sync::Arc;
 
 use crate::protocol::topic_name;
 
 use delay::Delays;
+use timer_delivery::TimerDelivery;
 
-/// The delay levels and their topic.
+/// The delay levels with their topic, and timers.
 #[derive(Debug)]
 pub struct Schedule {
     /// How far each level is.
@@ -20,12 +22,19 @@ pub struct Schedule {
     pub topic: Arc<str>,
     /// The group that statistics say takes messages out of it.
     pub group: Arc<str>,
+    /// The timers that are being delivered; those that wait are in the store.
+    pub timers: TimerDelivery,
 }
 
 impl Schedule {
     /// With these levels.
     #[must_use]
     pub fn new(delays: Delays) -> Schedule {
-        Schedule { delays, topic: topic_name::SCHEDULE.into(), group: topic_name::SCHEDULE_GROUP.into() }
+        Schedule {
+            delays,
+            timers: TimerDelivery::default(),
+            topic: topic_name::SCHEDULE.into(),
+            group: topic_name::SCHEDULE_GROUP.into(),
+        }
     }
 }

@@ -11,11 +11,13 @@ use crate::store::NewMessage;
 /// has waited for it already (it is sent again by a consumer) stays as it is.
 ///
 /// # Errors
-/// Timers are switched off, or the time is no number or too far away.
+/// Timers are switched off, the time is no number or too far away, or its slot is congested.
 pub fn hold(turn: &Turn, message: &mut NewMessage) -> Result<Option<Millis>, Error> {
     let (options, now) = (&turn.config.timers, turn.time.wall);
     let given = timer::Properties::of(&message.properties);
-    if !given.names_time() || given.slot.is_some() || *message.topic == *topic_name::WHEEL_TIMER {
+    // A delay level goes before a time, as in Java.
+    let waits_already = matches!(&*message.topic, topic_name::WHEEL_TIMER | topic_name::SCHEDULE);
+    if !given.names_time() || given.slot.is_some() || waits_already {
         return Ok(None);
     }
     if !options.enabled {
@@ -29,6 +31,10 @@ pub fn hold(turn: &Turn, message: &mut NewMessage) -> Result<Option<Millis>, Err
     if time.since(now) > options.delay_max_millis {
         let (delay, max) = (time.since(now), options.delay_max_millis);
         return Err(illegal(&format!("its delay of {delay}ms is above the max delay {max}ms (timerMaxDelaySec)")));
+    }
+    let slot = timer::slot_of(time, options.precision_millis);
+    if given.recalls.is_none() && turn.view.timers().is_some_and(|wheel| wheel.congested.binary_search(&slot).is_ok()) {
+        return Err(Error::TimerCongested { max: options.slot_max });
     }
     Ok(Some(wait_until(turn, message, time)))
 }

@@ -23,6 +23,19 @@ pub struct TimerCheckpoint {
 }
 
 impl TimerCheckpoint {
+    /// What stands at the beginning of these bytes, and the rest of them.
+    #[must_use]
+    pub fn decode(bytes: &[u8]) -> Option<(TimerCheckpoint, &[u8])> {
+        let numbers: &[[u8; 8]; 7] = bytes.as_chunks().0.first_chunk()?;
+        let [last_read, log_flushed, queue_offset, master_queue_offset, state_version, timestamp, counter] =
+            numbers.map(i64::from_be_bytes);
+        let (last_read, version) = (Millis(last_read), DataVersion { counter, state_version, timestamp });
+        Some((
+            TimerCheckpoint { last_read, log_flushed, queue_offset, master_queue_offset, version },
+            &bytes[size_of_val(numbers)..],
+        ))
+    }
+
     /// The body.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {

@@ -135,6 +135,7 @@ impl Store {
                 marked => marked?,
             }
         }
+        super::timers::cut_back(&recovered.shared, disk.as_ref(), recovered.end)?;
         progress.enter(Phase::Done);
         Ok(Store::new(recovered, device, lock, now.steady))
     }

@@ -150,7 +150,7 @@ fn notes(outcome: &Outcome<'_>) -> Vec<String> {
         account.restarts,
         "times a queue's numbers began anew: its topic was deleted and made again, what was before is not shown",
     );
-    note(account.timers, "messages of exact timers are not due yet; mqcontainer does not deliver them");
+    note(account.timers, "messages of exact timers are not due yet; they are delivered at their time");
     note(
         outcome.open_transactions as u64,
         "half messages of transactions have not been committed (or were rolled back); the leader will ask the producers of those that are open",

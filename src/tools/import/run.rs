@@ -200,12 +200,14 @@ impl Import<'_> {
         })
     }
 
-    /// Topics, groups and offsets. Not `timercheck` and the like: they point into files that are not taken over.
+    /// Topics, groups and offsets. And `timercheck`, which says which timers are delivered.
     fn copy_config(&self, disk: &dyn Disk) -> Result<usize, ImportError> {
         let (from, to) = (self.source.root.join("config"), self.target.root().join("config"));
         disk.create_dir(&to).map_err(ImportError::io("create", &to))?;
         let mut entries = disk.list(&from).map_err(ImportError::io("list", &from))?;
-        entries.retain(|entry| !entry.is_dir && (entry.name.ends_with(".json") || entry.name.ends_with(".json.bak")));
+        entries.retain(|entry| {
+            !entry.is_dir && [".json", ".json.bak", "timercheck"].iter().any(|end| entry.name.ends_with(end))
+        });
         for entry in &entries {
             self.target.copy(&from.join(&entry.name), &to, &entry.name)?;
         }

@@ -155,7 +155,7 @@ fn check(to: &Path, begin: usize, expected: &[(i64, usize)]) {
         }
     }
     assert_eq!(found, expected, "the log");
-    assert!(!to.join("abort").exists() && !to.join("config/timercheck").exists());
+    assert!(!to.join("abort").exists() && to.join("config/timercheck").exists());
     assert!(to.join("config/consumerOffset.json").exists());
     let lines = format!(
         "[[broker]]\nbrokerName = \"b\"\nstorePathRootDir = \"{}\"\nmappedFileSizeCommitLog = {FILE}\n",

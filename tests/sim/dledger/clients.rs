@@ -38,24 +38,46 @@ const CONSUMERS: usize = 4;
 /// Who asked.
 #[derive(Clone, Debug)]
 pub enum Asked {
+    Timer,
     /// A producer, for a message with this body.
-    Send { producer: usize, body: Vec<u8> },
+    Send {
+        producer: usize,
+        body: Vec<u8>,
+    },
     /// A consumer.
-    Pull { consumer: usize },
+    Pull {
+        consumer: usize,
+    },
     /// Somebody who makes a topic.
     Create,
     /// Somebody who changes a topic or group, or sends to the topic.
-    Settle { name: String, number: u64 },
+    Settle {
+        name: String,
+        number: u64,
+    },
     /// Somebody who looks at a topic or group.
-    Look { name: String, is_leader: bool },
+    Look {
+        name: String,
+        is_leader: bool,
+    },
     /// An operator.
     Wish,
     /// Somebody who sends a message that is to wait.
-    Delayed { number: u64 },
+    Delayed {
+        number: u64,
+    },
     /// A member that copies a table.
-    Table { member: usize, life: u64, read: fn(&[u8]) -> Result<Fetched, String> },
+    Table {
+        member: usize,
+        life: u64,
+        read: fn(&[u8]) -> Result<Fetched, String>,
+    },
     /// A member that asks for something else.
-    Member { member: usize, life: u64, then: AfterCall },
+    Member {
+        member: usize,
+        life: u64,
+        then: AfterCall,
+    },
 }
 
 struct Producer {
@@ -252,6 +274,10 @@ impl World {
             Asked::Look { name, is_leader } => self.looked_at(member, &name, is_leader, answer),
             Asked::Wish => {
                 self.coverage.met(if answer.code == 0 { "operators' wishes" } else { "operators refused" });
+                Ok(())
+            }
+            Asked::Timer => {
+                self.timers.answered(answer);
                 Ok(())
             }
             Asked::Delayed { number } => {

@@ -56,6 +56,7 @@ impl World {
                 (0..self.nodes.len()).filter(|other| *other != member && self.may_write(*other)).collect();
             lease::check(member, &others)?;
         }
+        self.mistime(member);
         self.note_delayed(member, std::mem::take(&mut outcome.delayed))?;
         self.leave(member, outcome)?;
         self.run_links(member)?;

@@ -119,6 +119,7 @@ pub fn config(me: usize, peers: &str, lines: &str) -> Arc<Broker> {
     broker.store.consume_queue_file_bytes = 20 * 64;
     broker.store.index.hash_slots = 100;
     broker.store.index.entries = 400;
+    (broker.timers.recall, broker.timers.log_file_bytes) = (true, 64 << 10);
     Arc::new(broker)
 }
 

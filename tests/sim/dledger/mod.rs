@@ -37,6 +37,7 @@ mod operators;
 mod replacing;
 mod seeds;
 mod settings;
+mod timers;
 mod turn;
 mod watch;
 
@@ -162,6 +163,7 @@ enum Happening {
         producer: usize,
     },
     SendDelayed,
+    SendTimer,
     Consume {
         consumer: usize,
     },
@@ -224,6 +226,7 @@ struct World {
     draws: Draws,
     clients: Clients,
     delays: Delays,
+    timers: timers::Timers,
     settings: Settings,
     damage: Damage,
     replacing: Replacing,
@@ -255,6 +258,7 @@ fn world(seed: u64, bug: Option<Bug>) -> World {
         draws,
         clients: Clients::new(),
         delays: Delays::default(),
+        timers: timers::Timers::default(),
         damage: Damage::default(),
         replacing: Replacing::default(),
         settings: Settings::default(),
@@ -269,7 +273,10 @@ fn world(seed: u64, bug: Option<Bug>) -> World {
 }
 
 fn run(seed: u64, bug: Option<Bug>) -> Result<Coverage, String> {
-    let mut world = world(seed, bug);
+    run_world(&mut world(seed, bug))
+}
+
+fn run_world(world: &mut World) -> Result<Coverage, String> {
     world.tell(|| format!("{:?}", world.draws));
     world.begin();
     while let Some(((at, _), happening)) = world.queue.pop_first() {
@@ -284,7 +291,7 @@ fn run(seed: u64, bug: Option<Bug>) -> Result<Coverage, String> {
             world.check_damaged()?;
             world.check_settings()?;
             world.coverage.met_times("bytes committed", world.agreed.bytes.len() as u64);
-            return Ok(world.coverage);
+            return Ok(std::mem::take(&mut world.coverage));
         }
     }
     Err(format!("the logs did not become equal: {}", world.ends()))
@@ -410,7 +417,7 @@ impl World {
 
     /// Whether all that goes on beside the load has come to its end.
     fn is_done(&self) -> bool {
-        self.delays.is_empty() && !self.is_replacing() && !self.leads_with_damage()
+        self.delays.is_empty() && self.timers.is_done() && !self.is_replacing() && !self.leads_with_damage()
     }
 
     fn scan(&mut self, member: usize, scan: &dyn Scan) {
@@ -491,6 +498,7 @@ impl World {
             Happening::Repair { member } => self.repair(member),
             Happening::Send { producer } => self.send(producer),
             Happening::SendDelayed => self.send_delayed(),
+            Happening::SendTimer => self.send_timer(),
             Happening::Consume { consumer } => self.consume(consumer),
             Happening::Create => self.create(),
             Happening::Settle => self.settle_something(),

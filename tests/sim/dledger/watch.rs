@@ -77,6 +77,7 @@ impl World {
             at = at + i64::try_from(bytes.len()).unwrap();
         }
         self.delays.committed(&self.agreed.bytes);
+        self.timers.committed(&self.agreed.bytes)?;
         node.committed = committed;
         let leads = living.leads();
         if has_grown && leads { self.look_at_quorum(member, committed) } else { Ok(()) }

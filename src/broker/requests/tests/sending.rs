@@ -76,10 +76,10 @@ fn sends_are_checked_as_in_java() {
     );
     check(
         "t",
-        &[("i", "TIMER_DELAY_SEC\u{1}9\u{2}")],
+        &[("i", "TIMER_DELAY_SEC\u{1}nine\u{2}")],
         "x",
-        1,
-        "accurate timer message is not enabled, timerWheelEnable is false; use a delay level (property DELAY)",
+        13,
+        "timer message illegal, its delay or time of delivery is no whole number",
     );
     let malformed =
         r#"SendMessageRequestHeader, SendMessageRequestHeaderV2: the field flag is "x", expected a 32-bit number"#;

@@ -1,0 +1,121 @@
+//! Timers that the store's wheel says are due go to their real topics: into the own log between two records of progress, or from a slave that
+//! acts for its master to other masters.
+
+use std::sync::Arc;
+
+use smallvec::smallvec;
+
+use super::action::{Action, AfterAppend, AfterCall, AfterEscape};
+use super::core::Core;
+use super::error::Error;
+use super::raft::table_record::system_message;
+use super::stats::MessageKind;
+use crate::protocol::codes::{request, response};
+use crate::protocol::command::Command;
+use crate::protocol::ids::{Millis, Now, QueueId};
+use crate::protocol::properties::{self, key};
+use crate::protocol::record::{BodyCrc, RecordView};
+use crate::protocol::topic_name;
+use crate::store::timers::{self, Delivery, Due, DueTimer, Heard, Progress};
+use crate::store::{Append, Appended, NewMessage};
+
+impl Core {
+    /// How this broker would deliver timers now.
+    pub(super) fn timer_delivery(&mut self) -> Option<Delivery> {
+        let duty = self.delivers().then(|| if self.turn.is_slave() { Delivery::Escape } else { Delivery::Append });
+        self.schedule.timers.delivery(&self.turn, duty)
+    }
+
+    /// Tries escapes again that have failed, and asks the master how far it is: one of Java does not say so in its log.
+    pub(super) fn keep_timers(&mut self, actions: &mut Vec<Action>) {
+        let follows = self.turn.is_slave() && self.in_group().is_none() && self.leadership.replicas.following.is_some();
+        if self.schedule.timers.asks_master(&self.turn, follows) {
+            let command = Command { code: request::GET_TIMER_CHECK_POINT, ..Command::default() };
+            actions.push(Action::AskSource { command, then: AfterCall::Timers });
+        }
+        for message in self.schedule.timers.to_escape(self.turn.time.steady) {
+            actions.push(self.escape(message.clone(), AfterEscape::Timer(Box::new(message))));
+        }
+    }
+
+    /// Another member has answered code 60.
+    pub(super) fn timers_told(&mut self, answer: &Command) {
+        if answer.code == response::SUCCESS
+            && let Some(heard) = Heard::decode(&answer.body.to_bytes())
+        {
+            self.schedule.timers.hear(heard);
+        }
+    }
+
+    pub(super) fn timers_due(&mut self, now: Now, due: Due, actions: &mut Vec<Action>) {
+        let now = self.elapse(now);
+        if self.timer_delivery() != Some(due.delivery) {
+            return;
+        }
+        let messages: Vec<_> = due.timers.iter().filter_map(|timer| self.timer_message(timer)).collect();
+        if messages.iter().any(|message| self.catalogue.is_closed(&self.turn, &message.topic)) {
+            return self.schedule.timers.pause(self.turn.time.steady);
+        }
+        if due.delivery == Delivery::Escape {
+            return self.schedule.timers.escape(messages, due.progress);
+        }
+        // A write that fails takes all that follows it, so the progress is never there without its messages.
+        let record = |progress: &Progress| {
+            system_message(
+                topic_name::TIMER_PROGRESS,
+                now,
+                self.turn.store_host(),
+                String::new(),
+                progress.encode().into(),
+            )
+        };
+        let opening = (!messages.is_empty()).then(|| NewMessage { flag: timers::OPENS_BATCH, ..record(&due.before) });
+        actions.extend(opening.into_iter().chain(messages).chain([record(&due.progress)]).map(|message| {
+            let then = AfterAppend::Timer { topic: Arc::clone(&message.topic) };
+            Action::Append { messages: Append { messages: smallvec![message] }, then }
+        }));
+    }
+
+    pub(super) fn timer_appended(&mut self, topic: &Arc<str>, result: Result<Appended, Error>) {
+        self.schedule.timers.appended(self.turn.view.log_range().1);
+        let broker = &self.turn.identity;
+        match (&**topic, result) {
+            (topic_name::TIMER_PROGRESS, Ok(_)) => {}
+            (topic_name::TIMER_PROGRESS, Err(error)) => {
+                tracing::warn!(%broker, %error, "timers not delivered yet");
+                self.schedule.timers.pause(self.turn.time.steady);
+            }
+            (_, Ok(appended)) => self.count_put(topic, Some(MessageKind::Delay), &appended),
+            (_, Err(error)) if error.code() == response::MESSAGE_ILLEGAL => {
+                tracing::error!(%broker, %topic, %error, "a timer is lost: the log does not take its message");
+            }
+            (_, Err(_)) => {}
+        }
+    }
+
+    /// The message as it is delivered, or appended to wait on.
+    fn timer_message(&self, timer: &DueTimer) -> Option<NewMessage> {
+        let record = RecordView::parse(&timer.record, BodyCrc::Trust).ok()?;
+        let message =
+            self.due_message(&timer.record).filter(|message| !topic_name::is_forbidden_to_send(&message.topic));
+        let Some(mut message) = message.filter(|message| *message.topic != *topic_name::WHEEL_TIMER) else {
+            tracing::warn!(broker = %self.turn.identity, position = %record.physical_offset, "a timer names no topic to go to");
+            return None;
+        };
+        message.prepared_transaction_offset = timers::origin(record.physical_offset);
+        if timer.waits_on {
+            (message.topic, message.queue) = (topic_name::WHEEL_TIMER.into(), QueueId(0));
+        } else if let Some(stamped) = stamped(&record, self.turn.time.wall) {
+            message.properties = stamped.into();
+        }
+        Some(message)
+    }
+}
+
+/// The properties with the times at which the timer came and went, as Java adds them; none when there is no room for that.
+fn stamped(record: &RecordView<'_>, now: Millis) -> Option<String> {
+    let mut text = str::from_utf8(record.properties).ok()?.to_owned();
+    properties::set(&mut text, key::TIMER_ENQUEUE_MS, itoa::Buffer::new().format(record.store_timestamp.0));
+    properties::set(&mut text, key::TIMER_DEQUEUE_MS, itoa::Buffer::new().format(now.0));
+    (text.len() <= properties::LENGTH_MAX).then_some(text)
+}

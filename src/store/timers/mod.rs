@@ -1,0 +1,37 @@
+//! The timer wheel: an index of the timer topic by time (Java: `TimerMessageStore`).
+//!
+//! ```text
+//! rmq_sys_wheel_timer --index--> timerlog/: one unit a timer, chained by slot <-- slots: the newest unit of each (memory; timerwheel)
+//!                                    '--what is due--> Due --the owner appends, in one write--> messages in their topics
+//! rmq_sys_timer_progress <--------------------------------------------------------------------- what is done with that
+//! ```
+//!
+//! The log is the truth, of the timers and of what became of them. Every copy of it makes its own wheel, so whoever leads next, or this broker after
+//! a crash, goes on exactly where its log ends (torn.rs). Only what was delivered without such a record, by Java or by a slave that acts for its master, is
+//! *heard* and kept in `config/timercheck`, until a leader has written it into the log.
+//!
+//! The files are Java's, and Java goes on with them. Those that Java has written to are made anew from the log. All work is done by one job at a time,
+//! in bounded steps; memory grows with the slots that are in use, not with the timers.
+//!
+//! Invariants: no timer is handed out before its time, nor before all that was confirmed by then is indexed, since that may recall it; progress
+//! stands behind the messages that it speaks of; the checkpoint speaks only of a log that is durable; a store without timers has no wheel.
+
+mod checkpoint;
+mod due;
+mod figures;
+mod owner;
+mod progress;
+mod slots;
+mod timer_log;
+mod torn;
+mod unit;
+mod wheel;
+
+pub use checkpoint::Heard;
+pub(super) use checkpoint::cut_back;
+pub use due::{Delivery, Due, DueTimer};
+pub(super) use figures::Published;
+pub use figures::{BOUNDS_SECONDS, Figures, TopicTimers};
+pub(super) use owner::{Owner, Step, Stepped};
+pub use progress::Progress;
+pub use torn::{OPENS_BATCH, origin};

@@ -1,0 +1,141 @@
+//! Which timers are done with: delivered, recalled or copied forward. Pure.
+//!
+//! ```text
+//! queue offset  |#########     ####
+//!               |######### ### ####                  # done
+//!               |######################## ...        copied forward, whatever their time
+//!               '---------^burst-----^now---> tick
+//! ```
+//!
+//! A time alone would not do: a timer may reach the wheel after its slot was delivered, or after the clock was set back. The same value means the same
+//! on every copy of the log, and two are merged without knowing which is newer.
+
+use std::ops::Range;
+
+use crate::protocol::ids::{Millis, QueueOffset};
+
+/// One half of a slot. Each is delivered when it is over, so that no timer is a whole slot late.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Tick(i64);
+
+impl Tick {
+    pub(super) const ALL: Range<Tick> = Tick(0)..Tick(i64::MAX);
+
+    pub(super) fn new(slot: Millis, is_late: bool) -> Tick {
+        Tick(slot.0.clamp(0, i64::MAX / 4) * 2 + i64::from(is_late))
+    }
+
+    pub(super) fn slot(self) -> Millis {
+        Millis(self.0 / 2)
+    }
+
+    pub(super) fn is_late(self) -> bool {
+        self.0 % 2 == 1
+    }
+
+    pub(super) fn next(self) -> Tick {
+        Tick(self.0 + 1)
+    }
+
+    /// When the time of all its timers has come.
+    pub(super) fn due(self, precision_millis: i64) -> Millis {
+        self.slot().plus(if self.is_late() { precision_millis } else { precision_millis / 2 })
+    }
+}
+
+/// For each tick, the place in the timer topic below which its timers are done with.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Progress {
+    /// The place from each tick on, in their order; 0 before the first. Neighbours differ.
+    steps: Vec<(Tick, QueueOffset)>,
+}
+
+impl Progress {
+    pub(super) fn below(&self, tick: Tick) -> QueueOffset {
+        let begun = &self.steps[..self.steps.partition_point(|(from, _)| *from <= tick)];
+        begun.last().map_or(QueueOffset(0), |(_, below)| *below)
+    }
+
+    pub(super) fn covers(&self, tick: Tick, offset: QueueOffset) -> bool {
+        offset < self.below(tick)
+    }
+
+    /// The timers of these ticks are done with below a place.
+    pub(super) fn raise(&mut self, ticks: Range<Tick>, below: QueueOffset) {
+        if !ticks.is_empty() {
+            self.merge(&Progress { steps: vec![(ticks.start, below), (ticks.end, QueueOffset(0))] });
+        }
+    }
+
+    /// Done is what either says.
+    pub(super) fn merge(&mut self, other: &Progress) {
+        let mut ticks: Vec<Tick> = self.steps.iter().chain(&other.steps).map(|(from, _)| *from).collect();
+        ticks.sort_unstable();
+        self.steps = ticks.into_iter().map(|tick| (tick, self.below(tick).max(other.below(tick)))).collect();
+        self.shorten();
+    }
+
+    /// Whether `other` has nothing to add.
+    pub(super) fn includes(&self, other: &Progress) -> bool {
+        self.steps.iter().chain(&other.steps).all(|(tick, _)| self.below(*tick) >= other.below(*tick))
+    }
+
+    /// The timer topic ends here: later places will be those of other timers.
+    pub(super) fn limit(&mut self, end: QueueOffset) {
+        self.steps.iter_mut().for_each(|(_, below)| *below = end.min(*below));
+        self.shorten();
+    }
+
+    fn shorten(&mut self) {
+        let mut before = QueueOffset(0);
+        self.steps.retain(|(_, below)| std::mem::replace(&mut before, *below) != *below);
+    }
+
+    /// The body of its record: tick and place of each step, 64 bits each.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        self.steps.iter().flat_map(|(from, below)| [from.0, below.0]).flat_map(i64::to_be_bytes).collect()
+    }
+
+    /// Reads that; none when it is of another form.
+    #[must_use]
+    pub fn decode(bytes: &[u8]) -> Option<Progress> {
+        let step =
+            |[from, below]: &[[u8; 8]; 2]| (Tick(i64::from_be_bytes(*from)), QueueOffset(i64::from_be_bytes(*below)));
+        let steps: Vec<_> = bytes.as_chunks().0.as_chunks().0.iter().map(step).collect();
+        let is_whole = bytes.len() == steps.len() * 16 && steps.is_sorted_by(|one, next| one.0 < next.0);
+        is_whole.then_some(Progress { steps })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn it_says_what_a_table_of_all_ticks_would(raises in vec((0..12_i64, 0..12_i64, 0..6_i64), 0..8), end in 0..7_i64) {
+            let mut progress = Progress::default();
+            for &(from, until, below) in &raises {
+                let before = progress.clone();
+                progress.raise(Tick(from)..Tick(until), QueueOffset(below));
+                prop_assert!(progress.includes(&before));
+                prop_assert_eq!(before.includes(&progress), before == progress);
+            }
+            progress.limit(QueueOffset(end));
+            for tick in 0..13 {
+                let raised = raises.iter().filter(|(from, until, _)| (*from..*until).contains(&tick));
+                prop_assert_eq!(progress.below(Tick(tick)).0, raised.map(|raise| raise.2.min(end)).max().unwrap_or(0));
+            }
+            prop_assert_eq!(Progress::decode(&progress.encode()), Some(progress));
+        }
+
+        #[test]
+        fn any_bytes_are_refused_or_come_back(bytes in vec(any::<u8>(), 0..50)) {
+            prop_assert!(Progress::decode(&bytes).is_none_or(|progress| progress.encode() == bytes));
+        }
+    }
+}

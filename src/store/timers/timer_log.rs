@@ -1,0 +1,205 @@
+//! The files of `timerlog/`: units in the order of the timer topic (Java: `TimerLog`).
+//!
+//! New units stay in memory until they are saved with a checkpoint: Java would index those behind it a second time.
+
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use bytes::BufMut;
+
+use super::unit::{MAGIC_AT, MAGIC_DONE, Place, UNIT_BYTES, Unit};
+use crate::env::{Disk, File, OpenMode};
+use crate::protocol::record::BLANK_MAGIC;
+use crate::store::error::Error;
+use crate::store::layout;
+use crate::store::open_files::{FileId, OpenFiles};
+use crate::store::shared::Shared;
+
+const UNIT: i64 = UNIT_BYTES as i64;
+/// What ends a file.
+const BLANK_BYTES: i64 = 16;
+/// Units of one read on the way forward, and back along a chain, whose units may lie far apart.
+const READ_AHEAD_UNITS: i64 = 1_024;
+const READ_BEHIND_UNITS: i64 = 32;
+/// No more is indexed while so many bytes are not saved.
+const UNSAVED_BYTES_MAX: usize = 3 << 20;
+
+pub(super) struct TimerLog {
+    files: Arc<OpenFiles>,
+    dir: PathBuf,
+    file_bytes: i64,
+    /// What the files hold.
+    saved: Range<Place>,
+    unsaved: Vec<u8>,
+    /// What was read last, and from where.
+    window: (Place, Vec<u8>),
+}
+
+impl TimerLog {
+    /// Opens the log of which a checkpoint names the units that are `needed`, and erases what a crash left behind them.
+    pub(super) fn open(
+        shared: &Shared,
+        disk: &dyn Disk,
+        file_bytes: i64,
+        needed: Range<Place>,
+    ) -> Result<TimerLog, Error> {
+        let (files, dir) = (Arc::clone(&shared.files), shared.options.store.root.join("timerlog"));
+        let mut log =
+            TimerLog { files, dir, file_bytes, saved: needed, unsaved: Vec::new(), window: Default::default() };
+        let end = log.saved.end;
+        let mut bases = Vec::new();
+        for entry in disk.list(&log.dir).map_err(Error::io("list", &log.dir))?.iter().rev() {
+            match layout::parse_offset_name(&entry.name) {
+                Some(base) if base >= end.0 => log.files.remove(FileId::Timer(base), &log.path_of(base))?,
+                Some(base) if entry.len == file_bytes.unsigned_abs() => bases.push(base),
+                _ => {}
+            }
+        }
+        let mut start = log.base_of(Place(end.0 + file_bytes - 1));
+        while bases.contains(&(start - file_bytes)) {
+            start -= file_bytes;
+        }
+        if start > log.saved.start.0 {
+            return Err(log.damaged(log.saved.start));
+        }
+        log.saved.start = Place(start);
+        if log.base_of(end) < end.0 {
+            log.with_file("erase the end of", end, |file, at| file.zero(at, file_bytes.unsigned_abs() - at))?;
+        }
+        Ok(log)
+    }
+
+    /// Where the next unit goes.
+    pub(super) fn end(&self) -> Place {
+        Place(self.saved.end.0 + self.unsaved.len() as i64)
+    }
+
+    /// Whether the file of a unit is still there.
+    pub(super) fn has(&self, place: Place) -> bool {
+        place >= self.saved.start
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        self.unsaved.len() < UNSAVED_BYTES_MAX
+    }
+
+    /// The place of the unit that follows.
+    pub(super) fn after(&self, place: Place) -> Place {
+        let (next, file_end) = (place.0 + UNIT, self.base_of(place) + self.file_bytes);
+        Place(if next + UNIT + BLANK_BYTES > file_end { file_end } else { next })
+    }
+
+    pub(super) fn push(&mut self, unit: &Unit) {
+        let place = self.end();
+        unit.encode(&mut self.unsaved);
+        let rest = self.after(place).0 - self.end().0;
+        if rest > 0 {
+            self.unsaved.put_int(rest, 4);
+            self.unsaved.put_i64(0);
+            self.unsaved.put_i32(BLANK_MAGIC);
+            self.unsaved.put_bytes(0, len(rest - BLANK_BYTES));
+        }
+    }
+
+    /// A unit, for who goes on with the next one.
+    pub(super) fn forward(&mut self, place: Place) -> Result<Unit, Error> {
+        self.read(place, place.0..place.0 + READ_AHEAD_UNITS * UNIT)
+    }
+
+    /// A unit, for who follows its chain; that ends where the files do.
+    pub(super) fn back(&mut self, place: Place) -> Result<Unit, Error> {
+        let unit = self.read(place, place.0 - READ_BEHIND_UNITS * UNIT..place.0 + UNIT)?;
+        Ok(Unit { previous: unit.previous.filter(|previous| (self.saved.start..place).contains(previous)), ..unit })
+    }
+
+    fn read(&mut self, place: Place, around: Range<i64>) -> Result<Unit, Error> {
+        let within =
+            |start: Place, bytes: &[u8]| bytes.get(usize::try_from(place.0 - start.0).ok()?..)?.first_chunk().copied();
+        let mut found = within(self.saved.end, &self.unsaved).or_else(|| within(self.window.0, &self.window.1));
+        if found.is_none() && self.saved.contains(&place) {
+            let base = self.base_of(place);
+            let (from, to) =
+                (Place(around.start.max(base)), around.end.min(base + self.file_bytes).min(self.saved.end.0));
+            let mut bytes = std::mem::take(&mut self.window.1);
+            bytes.resize(len(to - from.0), 0);
+            self.with_file("read", from, |file, at| file.read_exact_at(at, &mut bytes))?;
+            found = within(from, &bytes);
+            self.window = (from, bytes);
+        }
+        found.as_ref().and_then(Unit::decode).ok_or_else(|| self.damaged(place))
+    }
+
+    /// Makes all units durable. Whether a file was completed.
+    pub(super) fn save(&mut self, disk: &dyn Disk) -> Result<bool, Error> {
+        let (mut from, mut rest) = (self.saved.end, &self.unsaved[..]);
+        while !rest.is_empty() {
+            let base = self.base_of(from);
+            if base == from.0 {
+                self.create(disk, base)?;
+            }
+            let (piece, more) = rest.split_at(rest.len().min(len(base + self.file_bytes - from.0)));
+            self.with_file("write", from, |file, at| file.write_all_at(at, piece).and_then(|()| file.sync()))?;
+            (from, rest) = (Place(base + self.file_bytes), more);
+        }
+        let completed = self.base_of(self.saved.end) < self.base_of(self.end());
+        (self.saved.end, self.unsaved) = (self.end(), Vec::new());
+        Ok(completed)
+    }
+
+    fn create(&self, disk: &dyn Disk, base: i64) -> Result<(), Error> {
+        disk.create_dir(&self.dir).map_err(Error::io("create", &self.dir))?;
+        self.files.get(
+            FileId::Timer(base),
+            &self.path_of(base),
+            OpenMode::Create { len: self.file_bytes.unsigned_abs() },
+        )?;
+        self.dir.ancestors().take(2).try_for_each(|dir| self.files.sync_dir(dir))
+    }
+
+    /// Keeps Java from delivering a unit that is saved.
+    pub(super) fn mark_done(&self, place: Place) -> Result<(), Error> {
+        self.with_file("write", place, |file, at| file.write_all_at(at + MAGIC_AT as u64, &MAGIC_DONE.to_be_bytes()))
+    }
+
+    /// Deletes the files that end before a place. The last one stays, by which Java finds the end.
+    pub(super) fn delete_before(&mut self, place: Place) -> Result<(), Error> {
+        while self.saved.start.0 + self.file_bytes < place.0 {
+            let base = self.saved.start.0;
+            self.saved.start = Place(base + self.file_bytes);
+            self.files.remove(FileId::Timer(base), &self.path_of(base))?;
+            self.files.sync_dir(&self.dir)?;
+        }
+        Ok(())
+    }
+
+    fn with_file(
+        &self,
+        action: &'static str,
+        place: Place,
+        work: impl FnOnce(&dyn File, u64) -> std::io::Result<()>,
+    ) -> Result<(), Error> {
+        let base = self.base_of(place);
+        let file = match self.files.cached(FileId::Timer(base)) {
+            Some(file) => file,
+            None => self.files.get(FileId::Timer(base), &self.path_of(base), OpenMode::Existing)?,
+        };
+        work(&*file, (place.0 - base).unsigned_abs()).map_err(|error| Error::io(action, &self.path_of(base))(error))
+    }
+
+    fn damaged(&self, place: Place) -> Error {
+        Error::TimerLogDamaged { path: self.path_of(self.base_of(place)) }
+    }
+
+    fn base_of(&self, place: Place) -> i64 {
+        place.0 - place.0 % self.file_bytes
+    }
+
+    fn path_of(&self, base: i64) -> PathBuf {
+        self.dir.join(layout::offset_name(base))
+    }
+}
+
+fn len(bytes: i64) -> usize {
+    usize::try_from(bytes).unwrap_or(0)
+}

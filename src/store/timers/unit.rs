@@ -1,0 +1,137 @@
+//! One timer in the timer log. Pure.
+//!
+//! ```text
+//! i32 52 | i64 previous unit of the slot | i32 magic | i64 time | i32 delay | i64 record | i32 its size | i32 hash of the topic | i64 reserved
+//! ```
+//!
+//! Time and delay add up to the slot. In the reserved bytes, which Java never reads, stand the queue offset (44 bits), four flags and a checksum.
+
+use bytes::{Buf, BufMut};
+
+use super::progress::Tick;
+use crate::protocol::ids::{Millis, PhysicalOffset, QueueOffset};
+use crate::protocol::record::RecordView;
+use crate::protocol::{java_hash, timer};
+
+pub(super) const UNIT_BYTES: usize = 52;
+/// Where the magic stands. The checksum leaves it out: it is written for Java alone, and may be changed.
+pub(super) const MAGIC_AT: usize = 12;
+const MAGIC: i32 = 1;
+const MAGIC_ROLL: i32 = 2;
+const MAGIC_DELETE: i32 = 4;
+/// Java passes over a deletion whose record names nothing to delete.
+pub(super) const MAGIC_DONE: i32 = MAGIC | MAGIC_DELETE;
+/// So many slots ahead the wheel reaches: seven days of seconds, as in Java.
+pub(super) const REACH_SLOTS: i64 = 7 * 24 * 3_600;
+
+/// A byte position in the timer log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Place(pub(super) i64);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Unit {
+    pub(super) previous: Option<Place>,
+    pub(super) tick: Tick,
+    pub(super) stored: Millis,
+    pub(super) offset: QueueOffset,
+    pub(super) physical: PhysicalOffset,
+    pub(super) size: u32,
+    pub(super) topic_hash: i32,
+    /// It takes another timer of its slot back.
+    pub(super) is_recall: bool,
+    /// Its time is beyond the reach of the wheel: at its tick it is only appended again.
+    pub(super) is_far: bool,
+    /// Java has appended it again: it stands for the earlier records of the same message.
+    pub(super) is_rolled: bool,
+}
+
+impl Unit {
+    /// Of a record of the timer topic; none when it has no slot. It follows from the record alone, so all copies of a log agree on it.
+    pub(super) fn of(record: &RecordView<'_>, precision_millis: i64) -> Option<Unit> {
+        let (given, stored) = (timer::Properties::of(record.properties), record.store_timestamp);
+        // One that was taken with another precision is rather late than early.
+        let slot = timer::slot_of(Millis(given.slot?.parse().ok()?).plus(precision_millis), precision_millis);
+        let reach = timer::slot_of(stored, precision_millis).plus(REACH_SLOTS * precision_millis);
+        let (is_recall, is_far) = (given.recalls.is_some(), slot > reach);
+        let is_early = given.time(stored).is_some_and(|time| time <= Tick::new(slot, false).due(precision_millis));
+        Some(Unit {
+            previous: None,
+            // A recall is needed until all of its slot is delivered.
+            tick: Tick::new(slot.min(reach), is_recall || !is_early),
+            stored,
+            offset: record.queue_offset,
+            physical: record.physical_offset,
+            size: u32::try_from(record.bytes.len()).ok()?,
+            topic_hash: given.topic.map_or(0, java_hash::string_hash),
+            is_recall,
+            is_far,
+            is_rolled: given.rolled.is_some(),
+        })
+    }
+
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        let (start, slot) = (out.len(), self.tick.slot());
+        let delay = i32::try_from(slot.since(self.stored)).unwrap_or(0);
+        let flags = [self.tick.is_late(), self.is_recall, self.is_far, self.is_rolled];
+        out.put_uint(UNIT_BYTES as u64, 4);
+        out.put_i64(self.previous.map_or(-1, |place| place.0));
+        out.put_i32(MAGIC + MAGIC_ROLL * i32::from(self.is_far) + MAGIC_DELETE * i32::from(self.is_recall));
+        out.put_i64(slot.0 - i64::from(delay));
+        out.put_i32(delay);
+        out.put_i64(self.physical.0);
+        out.put_u32(self.size);
+        out.put_i32(self.topic_hash);
+        out.put_int(flags.into_iter().fold(self.offset.0, |bits, flag| bits << 1 | i64::from(flag)), 6);
+        out.extend(checksum(&out[start..]));
+    }
+
+    /// None when it is damaged.
+    pub(super) fn decode(bytes: &[u8; UNIT_BYTES]) -> Option<Unit> {
+        let (mut fields, stated) = bytes.split_last_chunk()?;
+        if *stated != checksum(fields) || fields.get_uint(4) != UNIT_BYTES as u64 {
+            return None;
+        }
+        let (previous, _magic, stored, delay) =
+            (fields.get_i64(), fields.get_i32(), Millis(fields.get_i64()), fields.get_i32());
+        let (physical, size, topic_hash) = (PhysicalOffset(fields.get_i64()), fields.get_u32(), fields.get_i32());
+        let bits = fields.get_uint(6).cast_signed();
+        let [is_late, is_recall, is_far, is_rolled] = [8, 4, 2, 1].map(|flag| bits & flag != 0);
+        let (previous, offset) = ((previous >= 0).then_some(Place(previous)), QueueOffset(bits >> 4));
+        let tick = Tick::new(stored.plus(delay.into()), is_late);
+        Some(Unit { previous, tick, stored, offset, physical, size, topic_hash, is_recall, is_far, is_rolled })
+    }
+}
+
+fn checksum(fields: &[u8]) -> [u8; 2] {
+    let crc = crc32fast::hash(&fields[..MAGIC_AT]) ^ crc32fast::hash(&fields[MAGIC_AT + 4..]);
+    let [high, low, ..] = crc.to_be_bytes();
+    [high, low]
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn a_unit_comes_back_unless_a_bit_of_it_changes(
+            numbers in proptest::array::uniform4(0..1_i64 << 44),
+            (size, topic_hash, delay) in any::<(u32, i32, i32)>(),
+            flags: [bool; 5],
+            bit in 0..UNIT_BYTES * 8,
+        ) {
+            let ([previous, slot, offset, physical], [is_chained, is_late, is_recall, is_far, is_rolled]) = (numbers, flags);
+            let (previous, tick) = (is_chained.then_some(Place(previous)), Tick::new(Millis(slot), is_late));
+            let (stored, offset, physical) = (Millis(slot - i64::from(delay)), QueueOffset(offset), PhysicalOffset(physical));
+            let unit = Unit { previous, tick, stored, offset, physical, size, topic_hash, is_recall, is_far, is_rolled };
+            let mut bytes = Vec::new();
+            unit.encode(&mut bytes);
+            let mut bytes: [u8; UNIT_BYTES] = bytes.try_into().unwrap();
+            prop_assert_eq!(Unit::decode(&bytes), Some(unit));
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            prop_assert_eq!(Unit::decode(&bytes), (bit / 32 == MAGIC_AT / 4).then_some(unit));
+        }
+    }
+}
