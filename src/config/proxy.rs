@@ -48,8 +48,12 @@ pub fn build(table: &RawTable, container: &Container, outside: &Outside, finding
         Some(path) => include(&table.place, path, outside, &mut findings.errors)?.entries,
         None => Vec::new(),
     };
+    let home =
+        PathBuf::from(["RMQ_PROXY_HOME", "ROCKETMQ_HOME"].into_iter().find_map(&*outside.var).unwrap_or_default());
     let computed = |key: &str, _: &Values| match key {
         "bindAddress" => Some(Value::Ip(container.bind)),
+        "tlsCertPath" => Some(Value::Path(home.join("conf/tls/rocketmq.crt"))),
+        "tlsKeyPath" => Some(Value::Path(home.join("conf/tls/rocketmq.key"))),
         "namesrvAddr" => Some(Value::List(Vec::new(), ';')),
         _ => None,
     };
@@ -58,6 +62,13 @@ pub fn build(table: &RawTable, container: &Container, outside: &Outside, finding
     if proxy.namesrv_addrs.is_empty() && container.namesrv_addrs.is_empty() {
         let what = "the Proxy has no NameServer: name one in namesrvAddr or in NAMESRV_ADDR of the environment";
         findings.errors.push(Error::Contradiction { place: table.place.clone(), what: what.to_owned() });
+    }
+    if proxy.is_self_signed && proxy.values.stands("tlsCertPath") {
+        findings.warnings.push(
+            &proxy.values.place("tlsCertPath"),
+            "tlsCertPath",
+            "not read unless tlsTestModeEnable is false",
+        );
     }
     Some(proxy)
 }

@@ -340,6 +340,10 @@ fn process_ports(config: &Config) -> Vec<PortClaim> {
     if let Some(proxy) = &config.proxy {
         let place = proxy.values.place("grpcServerPort");
         ports.push(claim(proxy.bind, proxy.grpc_port, "grpcServerPort of [proxy]", place));
+        if proxy.remoting_port != 0 {
+            let place = proxy.values.place("remotingListenPort");
+            ports.push(claim(proxy.bind, proxy.remoting_port, "remotingListenPort of [proxy]", place));
+        }
     }
     ports
 }

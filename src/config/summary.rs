@@ -24,6 +24,9 @@ pub fn summary(config: &Config) -> String {
     }
     if let Some(proxy) = &config.proxy {
         line(&mut out, "proxy", &format!("{}:{} (gRPC)", proxy.bind, proxy.grpc_port));
+        if proxy.remoting_port != 0 {
+            line(&mut out, "proxy", &format!("{}:{} (remoting)", proxy.bind, proxy.remoting_port));
+        }
     }
     let registers = match container.namesrv_addrs.as_slice() {
         [] => "nowhere".to_owned(),

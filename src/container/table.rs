@@ -51,6 +51,9 @@ pub(super) fn text(
     }
     if let Some(proxy) = &config.proxy {
         line(format!("Proxy       {} (gRPC)", SocketAddr::new(proxy.bind, proxy.grpc_port)));
+        if proxy.remoting_port != 0 {
+            line(format!("Proxy       {} (remoting)", SocketAddr::new(proxy.bind, proxy.remoting_port)));
+        }
     }
     let serving = brokers.iter().filter(|broker| broker.state.is_ready()).count();
     line(format!("{serving} of {} brokers serve after {} ms", brokers.len(), took.as_millis()));

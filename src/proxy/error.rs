@@ -15,6 +15,9 @@ pub enum Error {
     /// One of its ports.
     #[error(transparent)]
     Port(#[from] dispatch::Error),
+    /// Its certificate.
+    #[error("the Proxy cannot offer TLS: {0}")]
+    Certificate(String),
     /// The request is wrong.
     #[error("{1}")]
     Refused(Code, String),

@@ -6,6 +6,8 @@
 //!                      routes, catalogue (cached answers) <---'    '--> session (a link for each client) -> without a socket
 //! ```
 //!
+//! Older clients come through `remoting`, on a port of their own. Both ports take TLS and plaintext (`certificate`).
+//!
 //! Invariants:
 //! - A restart loses nothing that a client needs. Settings come from the group, and receipts and transaction ids carry all that it takes to
 //!   end them, so any Proxy serves any call.
@@ -19,11 +21,13 @@ mod brokers;
 mod budget;
 mod cache;
 mod catalogue;
+mod certificate;
 mod error;
 pub mod grpc;
 mod message;
 mod metrics;
 mod receipts;
+mod remoting;
 mod routes;
 mod service;
 mod session;
@@ -36,8 +40,8 @@ use tokio::sync::Semaphore;
 
 use crate::cluster::registration::Registrar;
 use crate::config;
-use crate::dispatch::{self, Dispatch};
-use crate::env::{Env, TaskKind, Tasks};
+use crate::dispatch::{self, Dispatch, Opened};
+use crate::env::{Env, TaskKind, Tasks, Tls};
 use crate::protocol::ids::Millis;
 use crate::remoting::{BACKLOG, Client, Transport, bind};
 
@@ -53,6 +57,7 @@ pub struct Proxy {
     shared: Arc<Shared>,
     /// Connections to brokers, which outlast those of clients.
     outgoing: Tasks,
+    remoting: Option<Opened>,
 }
 
 /// What all calls use.
@@ -61,6 +66,7 @@ struct Shared {
     owner: Arc<str>,
     env: Env,
     transport: Arc<Transport>,
+    tls: Tls,
     grpc_address: SocketAddr,
     routes: Arc<routes::Routes>,
     brokers: brokers::Brokers,
@@ -76,7 +82,7 @@ impl Proxy {
     /// Opens the ports and serves; no NameServer and no broker has to be there yet.
     ///
     /// # Errors
-    /// When a port is taken.
+    /// When a port is taken, or the certificate cannot be read.
     pub fn start(
         options: &config::Proxy,
         registrar: &Registrar,
@@ -84,6 +90,7 @@ impl Proxy {
         dispatch: &Dispatch,
     ) -> Result<Proxy, Error> {
         let owner: Arc<str> = "proxy".into();
+        let tls = Tls::new(options.tls_mode, certificate::load(options, &*env.disk)?);
         let address = SocketAddr::new(options.bind, options.grpc_port);
         let port = bind(address, BACKLOG).map_err(|source| dispatch::Error::Bind {
             owner: Arc::clone(&owner),
@@ -97,6 +104,7 @@ impl Proxy {
             options: options.clone(),
             env: Env { tasks: env.tasks.child(), ..env.clone() },
             transport: Arc::clone(dispatch.transport()),
+            tls,
             grpc_address: port.local_addr(),
             brokers: brokers::Brokers::new(&client, &routes, &env.clock),
             routes,
@@ -106,11 +114,15 @@ impl Proxy {
             request_bytes: budget::Budget::new("limits.request_bytes", options.request_bytes),
             response_bytes: budget::Budget::new("limits.response_bytes", options.response_bytes),
             metrics: metrics::Metrics::default(),
-            owner,
+            owner: Arc::clone(&owner),
         });
+        let remoting = (options.remoting_port != 0).then(|| remoting::open(&shared, client(), dispatch)).transpose()?;
+        if !options.is_self_signed {
+            shared.spawn(TaskKind::Proxy, certificate::watch(Arc::clone(&shared)));
+        }
         shared.spawn(TaskKind::Listener, grpc::accept(Arc::clone(&shared), port.into_socket()));
         shared.spawn(TaskKind::Proxy, session::look_after(Arc::clone(&shared)));
-        Ok(Proxy { shared, outgoing })
+        Ok(Proxy { shared, outgoing, remoting })
     }
 
     /// Where gRPC is served.
@@ -129,6 +141,9 @@ impl Proxy {
     pub async fn stop(self) {
         let serving = &self.shared.env.tasks;
         serving.cancel();
+        if let Some(port) = self.remoting {
+            port.close().await;
+        }
         if tokio::time::timeout(STOP_PATIENCE, serving.ended()).await.is_err() {
             tracing::warn!("the Proxy stops with calls that no broker has answered");
         }

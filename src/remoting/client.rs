@@ -96,23 +96,6 @@ impl Client {
         Client { shared }
     }
 
-    /// A client with connections of its own, whose requests go to `service`. They are counted, swept and drained with this one's.
-    #[must_use]
-    pub fn apart(&self, service: &Arc<dyn Service>) -> Client {
-        let Shared { owner, transport, tasks, clock, counters, open, .. } = &*self.shared;
-        let shared = Shared {
-            owner: Arc::clone(owner),
-            transport: Arc::clone(transport),
-            tasks: tasks.clone(),
-            clock: Arc::clone(clock),
-            service: Arc::clone(service),
-            counters: Arc::clone(counters),
-            open: Arc::clone(open),
-            peers: Mutex::default(),
-        };
-        Client { shared: Arc::new(shared) }
-    }
-
     /// What happens on all its connections.
     #[must_use]
     pub fn counters(&self) -> &Arc<Counters> {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::dledger::{Peer, member};
 use crate::config::values::Values;
+use crate::env::TlsMode;
 
 /// Options of the container (Java: `BrokerContainerConfig`, `NettyServerConfig`).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -260,6 +261,22 @@ pub struct Proxy {
     pub bind: IpAddr,
     /// `grpcServerPort`.
     pub grpc_port: u16,
+    /// `remotingListenPort`.
+    pub remoting_port: u16,
+    /// `remotingAccessAddr`.
+    pub remoting_access: String,
+    /// `enableRemotingLocalProxyGrpc`.
+    pub grpc_on_remoting_port: bool,
+    /// `tls.mode`.
+    pub tls_mode: TlsMode,
+    /// `tlsTestModeEnable`.
+    pub is_self_signed: bool,
+    /// `tlsCertPath`.
+    pub certificate_file: PathBuf,
+    /// `tlsKeyPath`.
+    pub key_file: PathBuf,
+    /// `tlsCertWatchIntervalMs`.
+    pub certificate_interval: Duration,
     /// `rocketMQClusterName`.
     pub cluster: String,
     /// `grpc.advertised_address`.
@@ -335,6 +352,18 @@ impl Proxy {
             namesrv_addrs: values.list("namesrvAddr"),
             bind: values.ip("bindAddress"),
             grpc_port: values.number("grpcServerPort"),
+            remoting_port: values.number("remotingListenPort"),
+            remoting_access: values.text("remotingAccessAddr").to_owned(),
+            grpc_on_remoting_port: values.bool("enableRemotingLocalProxyGrpc"),
+            tls_mode: match values.text("tls.mode") {
+                "enforcing" => TlsMode::Enforcing,
+                "disabled" => TlsMode::Disabled,
+                _ => TlsMode::Permissive,
+            },
+            is_self_signed: values.bool("tlsTestModeEnable"),
+            certificate_file: values.path("tlsCertPath"),
+            key_file: values.path("tlsKeyPath"),
+            certificate_interval: values.duration("tlsCertWatchIntervalMs"),
             cluster: values.text("rocketMQClusterName").to_owned(),
             advertised: values.text("grpc.advertised_address").to_owned(),
             repeats_port: values.bool("useEndpointPortFromRequest"),

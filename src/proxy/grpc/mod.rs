@@ -16,4 +16,4 @@ mod port;
 mod reflection;
 
 pub(super) use call::{Call, Caller, Failure, Responses};
-pub(super) use port::accept;
+pub(super) use port::{accept, take_over};

@@ -16,6 +16,7 @@ use super::{Call, methods};
 use crate::env::{Acceptor, Arrival, Stream, TaskKind};
 use crate::proxy::Shared;
 use crate::proxy::budget::Account;
+use crate::remoting;
 
 /// How long a connection may take to begin with HTTP/2.
 const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(10);
@@ -51,15 +52,29 @@ pub(in crate::proxy) async fn accept(shared: Arc<Shared>, port: TcpListener) {
         if let Ok(Arrival { stream, place }) = arrived {
             let own = Arc::clone(&shared);
             shared.spawn(TaskKind::Connection, async move {
-                serve(own, stream).await;
-                drop(place);
+                let greeted = tokio::select! {
+                    () = own.env.tasks.cancelled() => None,
+                    greeted = remoting::handshake(stream, &own.tls, &own.transport) => greeted,
+                };
+                if let Some(stream) = greeted {
+                    take_over(&own, Arrival { stream, place });
+                }
             });
         }
     }
 }
 
+/// Serves a connection on which HTTP/2 comes next, in a task of its own.
+pub(in crate::proxy) fn take_over(shared: &Arc<Shared>, Arrival { stream, place }: Arrival) {
+    let own = Arc::clone(shared);
+    shared.spawn(TaskKind::Connection, async move {
+        serve(own, stream).await;
+        drop(place);
+    });
+}
+
 /// Serves one connection until it ends.
-pub(in crate::proxy) async fn serve(shared: Arc<Shared>, stream: Stream) {
+async fn serve(shared: Arc<Shared>, stream: Stream) {
     let calls = shared.options.calls_per_connection;
     let peer = Arc::new(Peer {
         remote: stream.remote(),

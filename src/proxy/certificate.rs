@@ -1,0 +1,35 @@
+//! The certificate of the Proxy's ports: made at the start, or read from files and read again while it runs.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use super::{Error, Shared};
+use crate::config;
+use crate::env::{Certificate, Disk};
+
+/// The one that the configuration asks for.
+pub(super) fn load(options: &config::Proxy, disk: &dyn Disk) -> Result<Certificate, Error> {
+    if options.is_self_signed {
+        return Certificate::self_signed().map_err(|error| Error::Certificate(error.to_string()));
+    }
+    let (chain, key) = (&options.certificate_file, &options.key_file);
+    let read = |name: &str, path: &Path| {
+        disk.read(path).map_err(|error| Error::Certificate(format!("{name} {}: {error}", path.display())))
+    };
+    Certificate::from_pem(&read("tlsCertPath", chain)?, &read("tlsKeyPath", key)?).map_err(|error| {
+        Error::Certificate(format!("tlsCertPath {}, tlsKeyPath {}: {error}", chain.display(), key.display()))
+    })
+}
+
+/// Takes up renewed files until the Proxy stops. Files that are damaged, or half replaced, change nothing.
+pub(super) async fn watch(shared: Arc<Shared>) {
+    let pool = shared.env.pool.share(1, 1);
+    while tokio::time::timeout(shared.options.certificate_interval, shared.env.tasks.cancelled()).await.is_err() {
+        let own = Arc::clone(&shared);
+        match pool.run(move || load(&own.options, &*own.env.disk)).await {
+            Ok(Ok(certificate)) => shared.tls.replace(certificate),
+            Ok(Err(error)) => tracing::warn!(%error, "the Proxy goes on with the certificate that it has"),
+            Err(_full) => {}
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! One client's connection to the master of one broker name, in both directions.
+
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use tokio::sync::Semaphore;
+
+use super::relay::{Heartbeat, Relay};
+use super::{destination, refusal};
+use crate::env::mailbox::Receiver;
+use crate::protocol::codes::{request, response};
+use crate::protocol::command::Command;
+use crate::remoting::{CallError, Connection, PushError, ReplySlot, Request, Service};
+
+/// Longer than clients wait, so that their own time limit decides.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// Requests of a link that are at the broker at a time, long polls aside; further ones wait.
+const CALLS_MAX: u32 = 256;
+
+/// A request on its way to a broker.
+pub(super) struct Job {
+    pub(super) command: Command,
+    pub(super) reply: ReplySlot,
+}
+
+/// The task of a link.
+pub(super) struct Link {
+    relay: Arc<Relay>,
+    broker: String,
+    open: Option<Open>,
+    calls: Arc<Semaphore>,
+}
+
+struct Open {
+    address: Arc<str>,
+    connection: Connection,
+    /// The last that was sent over it.
+    heartbeat: Option<Arc<Heartbeat>>,
+}
+
+impl Link {
+    pub(super) fn new(relay: &Arc<Relay>, broker: &str) -> Link {
+        let calls = Arc::new(Semaphore::new(CALLS_MAX as usize));
+        Link { relay: Arc::clone(relay), broker: broker.to_owned(), open: None, calls }
+    }
+
+    /// Runs until the client has gone and its last requests are answered, or while there is no connection, until nothing waits.
+    pub(super) async fn run(mut self, mut jobs: Receiver<Box<Job>>) {
+        while let Some(job) = jobs.recv().await {
+            match self.connection().await {
+                // It was sent just now, or the same a moment ago.
+                Ok(_) if job.command.code == request::HEART_BEAT => job.reply.answer(Command::default()),
+                Ok(connection) => self.forward(connection, *job).await,
+                Err(refused) => {
+                    // Or each of those that wait would wait for an attempt of its own.
+                    let waiting = (0..jobs.len()).map_while(|_| jobs.try_recv().ok());
+                    waiting.chain([job]).for_each(|job| job.reply.answer(refused.clone()));
+                }
+            }
+            if self.open.is_none() {
+                self.relay.forget_link_if(&self.broker, || jobs.is_empty());
+            }
+        }
+        let _all_answered = self.calls.acquire_many(CALLS_MAX).await;
+        if let Some(open) = self.open {
+            open.connection.close("its client has left the Proxy");
+        }
+    }
+
+    /// The connection to today's master, which has had the client's latest heartbeat.
+    async fn connection(&mut self) -> Result<Connection, Command> {
+        let master = self.relay.shared.routes.master(&self.broker).await;
+        let address = master.map_err(|error| refusal(response::SYSTEM_ERROR, error))?.address;
+        if let Some(open) = self.open.take_if(|open| open.address != address) {
+            open.connection.close("the broker has another master");
+        }
+        let open = match self.open.take_if(|open| !open.connection.is_closed()) {
+            Some(open) => open,
+            None => {
+                let back: Arc<dyn Service> = Arc::new(Back(Arc::clone(&self.relay)));
+                let connected = self.relay.outgoing.connect_for(&address, self.relay.client.remote(), &back).await;
+                let connection = connected.map_err(|error| failed(&self.relay, &error))?;
+                Open { address, connection, heartbeat: None }
+            }
+        };
+        let open = self.open.insert(open);
+        if let Some(latest) = self.relay.heartbeat()
+            && !open.heartbeat.as_ref().is_some_and(|sent| Arc::ptr_eq(sent, &latest))
+        {
+            let answer = open.connection.call(latest.command.clone(), ANSWER_TIME_MAX).await;
+            if answer.map_err(|error| failed(&self.relay, &error))?.code == response::SUCCESS {
+                open.heartbeat = Some(latest);
+            }
+        }
+        Ok(open.connection.clone())
+    }
+
+    /// What wants no answer becomes a call too, so that it counts until the broker has it.
+    async fn forward(&self, connection: Connection, Job { command, mut reply }: Job) {
+        let held = destination::poll_time(&command);
+        let permit = match held {
+            Some(_) => {
+                reply.suspend();
+                None
+            }
+            None => Arc::clone(&self.calls).acquire_owned().await.ok(),
+        };
+        let relay = Arc::clone(&self.relay);
+        let mut call = Box::pin(async move {
+            let answer = connection.call(command, ANSWER_TIME_MAX + held.unwrap_or_default()).await;
+            reply.answer(answer.unwrap_or_else(|error| failed(&relay, &error)));
+            drop(permit);
+        });
+        // The first poll puts the request into the connection. Tasks would do that in any order.
+        if call.as_mut().poll(&mut Context::from_waker(Waker::noop())) == Poll::Pending {
+            self.relay.spawn(call);
+        }
+    }
+}
+
+/// With either code a producer tries another broker.
+fn failed(relay: &Relay, error: &CallError) -> Command {
+    if matches!(error, CallError::TooManyCalls { .. } | CallError::Push(PushError::Full { .. })) {
+        return refusal(response::SYSTEM_BUSY, error);
+    }
+    if !relay.client.is_closed() {
+        relay.shared.routes.expire();
+    }
+    refusal(response::SYSTEM_ERROR, format_args!("the Proxy got no answer from the broker: {error}"))
+}
+
+/// Passes on to the client what a broker tells or asks it.
+struct Back(Arc<Relay>);
+
+impl Service for Back {
+    fn request(&self, Request { command, reply, .. }: Request) {
+        let client = self.0.client.clone();
+        if command.is_oneway() {
+            // A client that does not read would have missed it without a Proxy too.
+            let _missed = client.push(command);
+            return;
+        }
+        self.0.spawn(async move {
+            let answer = client.call(command, ANSWER_TIME_MAX).await;
+            reply.answer(answer.unwrap_or_else(|error| refusal(response::SYSTEM_ERROR, error)));
+        });
+    }
+
+    fn closed(&self, _connection: &Connection) {}
+}

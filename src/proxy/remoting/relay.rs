@@ -1,0 +1,280 @@
+//! What the Proxy has for one client: its links and its latest heartbeat. All of it ends with the client's connection.
+
+use std::collections::{HashMap, HashSet};
+use std::hash::BuildHasher;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::destination::{self, Destination};
+use super::link::{Job, Link};
+use super::refusal;
+use crate::env::TaskKind;
+use crate::env::mailbox::{self, Sender, oneshot};
+use crate::protocol::body::heartbeat::HeartbeatData;
+use crate::protocol::body::route::TopicRouteData;
+use crate::protocol::codes::{request, response};
+use crate::protocol::command::Command;
+use crate::protocol::{json, topic_name};
+use crate::proxy::{Error, Shared, locked};
+use crate::remoting::{Client, Connection, ReplySlot};
+
+/// Broker names that one client may use at a time.
+const LINKS_MAX: usize = 1024;
+
+/// Requests of one client that wait for one broker.
+const JOBS_MAX: usize = 8192;
+
+/// Queries by key of one client that have not been to all brokers yet.
+const QUERIES_MAX: usize = 256;
+
+/// The longest heartbeat that is kept.
+const HEARTBEAT_BYTES_MAX: usize = 1 << 20;
+
+/// A client sends each heartbeat once for every broker that it knows. Equal ones within this time count as one.
+const HEARTBEAT_ROUND: Duration = Duration::from_secs(1);
+
+/// What goes to all brokers is answered after this time at the latest, so that a silent one does not make it fail.
+const BROADCAST_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// What a client has said of itself.
+pub(super) struct Heartbeat {
+    pub(super) command: Command,
+    data: HeartbeatData,
+    /// Monotonic.
+    came: Duration,
+}
+
+/// One client.
+pub(super) struct Relay {
+    pub(super) shared: Arc<Shared>,
+    pub(super) outgoing: Client,
+    pub(super) client: Connection,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    links: HashMap<String, Sender<Box<Job>>>,
+    /// Brokers in the routes that it was given since its last heartbeat.
+    routed: HashSet<String>,
+    heartbeat: Option<Arc<Heartbeat>>,
+    /// By the hash of topic and key: how many brokers were asked.
+    queries: HashMap<u64, usize>,
+    is_closed: bool,
+}
+
+/// An answer either way; one that is an error ends the work early.
+type Answered = Result<Command, Command>;
+
+impl Relay {
+    pub(super) fn new(shared: &Arc<Shared>, outgoing: &Client, client: Connection) -> Arc<Relay> {
+        Arc::new(Relay { shared: Arc::clone(shared), outgoing: outgoing.clone(), client, state: Mutex::default() })
+    }
+
+    /// Takes a request of the client.
+    pub(super) fn take(self: Arc<Self>, command: Command, reply: ReplySlot) {
+        match destination::of(&command) {
+            Ok(Destination::Broker(broker)) => self.pass(&broker, Job { command, reply }),
+            Ok(destination) => Arc::clone(&self).spawn(async move {
+                let (Ok(answer) | Err(answer)) = self.answer(destination, command).await;
+                reply.answer(answer);
+            }),
+            Err(refused) => reply.answer(*refused),
+        }
+    }
+
+    /// The client has gone: its links finish what they have, and end.
+    pub(super) fn close(&self) {
+        *self.state() = State { is_closed: true, ..State::default() };
+    }
+
+    pub(super) fn heartbeat(&self) -> Option<Arc<Heartbeat>> {
+        self.state().heartbeat.clone()
+    }
+
+    /// No job is passed to the link between the question and its end.
+    pub(super) fn forget_link_if(&self, broker: &str, is_idle: impl FnOnce() -> bool) {
+        let mut state = self.state();
+        if is_idle() {
+            state.links.remove(broker);
+        }
+    }
+
+    pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.shared.spawn(TaskKind::Connection, task);
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        locked(&self.state)
+    }
+
+    fn pass(self: &Arc<Self>, broker: &str, job: Job) {
+        let busy = |job: Job, why: String| job.reply.answer(refusal(response::SYSTEM_BUSY, why));
+        let mut state = self.state();
+        if !state.links.contains_key(broker) && state.links.len() < LINKS_MAX {
+            let (link, jobs) = mailbox::bounded(JOBS_MAX);
+            self.spawn(Link::new(self, broker).run(jobs));
+            state.links.insert(broker.to_owned(), link);
+        }
+        let Some(link) = state.links.get(broker) else {
+            return busy(job, format!("this client uses {LINKS_MAX} brokers already"));
+        };
+        if let Err(full) = link.try_send(Box::new(job)) {
+            busy(*full.into_inner(), format!("{JOBS_MAX} requests of this client wait for {broker} already"));
+        }
+        if state.is_closed {
+            state.links.clear();
+        }
+    }
+
+    /// Passes the request on now; the answer comes later.
+    fn ask(self: &Arc<Self>, broker: &str, command: Command) -> oneshot::Receiver<Command> {
+        let (reply, answer) = ReplySlot::local(&command);
+        self.pass(broker, Job { command, reply });
+        answer
+    }
+
+    async fn answer(self: &Arc<Self>, destination: Destination, command: Command) -> Answered {
+        let candidates = match destination {
+            Destination::Route => return self.route(command).await,
+            Destination::Heartbeat => return self.register(command).await,
+            Destination::Unregister => return Ok(self.unregister(&command).await),
+            Destination::Broker(broker) => vec![broker],
+            Destination::AnyBrokerOf(topic) => self.brokers_of(&topic).await?,
+            Destination::BrokerOfGroup(group) => self.brokers_of_group(&group).await,
+            Destination::EachBrokerOf(topic) => Vec::from_iter(self.next_of(self.brokers_of(&topic).await?, &command)),
+            Destination::OnlyBrokerOf(topic) => match self.brokers_of(&topic).await? {
+                brokers if brokers.len() == 1 => brokers,
+                _ => return Err(destination::unnamed()),
+            },
+        };
+        let mut answer = refusal(response::SYSTEM_ERROR, "no broker has a topic of this request");
+        for broker in candidates {
+            answer = self.ask(&broker, command.clone()).await.unwrap_or(answer);
+            if answer.code == response::SUCCESS {
+                break;
+            }
+        }
+        Ok(answer)
+    }
+
+    /// Sorted by name.
+    async fn brokers_of(&self, topic: &str) -> Result<Vec<String>, Command> {
+        let route = self.shared.routes.topic(topic).await.map_err(|error| match error {
+            Error::NoRoute(_) => refusal(response::TOPIC_NOT_EXIST, error),
+            _ => refusal(response::SYSTEM_ERROR, error),
+        })?;
+        let mut brokers: Vec<String> = route.data.broker_datas.iter().map(|data| data.broker_name.clone()).collect();
+        brokers.sort();
+        Ok(brokers)
+    }
+
+    /// Those of the topics that the client reads for the group, or, if it is no member, of the group's retries.
+    async fn brokers_of_group(&self, group: &str) -> Vec<String> {
+        let mut topics = vec![topic_name::retry_topic(group)];
+        if let Some(heartbeat) = self.heartbeat()
+            && let Some(consumer) = heartbeat.data.consumer_data_set.iter().find(|data| data.group_name == group)
+        {
+            topics = consumer.subscription_data_set.iter().map(|subscription| subscription.topic.clone()).collect();
+        }
+        // A broker that has just the retries may not know a new member yet, so it comes last.
+        topics.sort_by(|one, other| other.cmp(one));
+        let mut brokers = Vec::new();
+        for topic in topics {
+            let mut more = self.brokers_of(&topic).await.unwrap_or_default();
+            more.retain(|broker| !brokers.contains(broker));
+            brokers.append(&mut more);
+        }
+        brokers
+    }
+
+    /// Equal queries go to the brokers in turn.
+    fn next_of(&self, brokers: Vec<String>, query: &Command) -> Option<String> {
+        let queries = &mut self.state().queries;
+        let key = queries.hasher().hash_one((query.ext.get("topic"), query.ext.get("key")));
+        let asked = queries.remove(&key).unwrap_or(0);
+        if queries.len() >= QUERIES_MAX {
+            queries.clear();
+        }
+        if asked + 1 < brokers.len() {
+            queries.insert(key, asked + 1);
+        }
+        brokers.into_iter().nth(asked)
+    }
+
+    /// Not from the cache: clients keep routes themselves, and ask when they need a new one.
+    async fn route(&self, command: Command) -> Answered {
+        let answer = self.shared.routes.ask(command).await.map_err(|error| refusal(response::SYSTEM_ERROR, error))?;
+        if answer.code != response::SUCCESS {
+            return Err(answer);
+        }
+        let mut route: TopicRouteData =
+            json::from_java(&answer.body.to_bytes()).map_err(|error| refusal(response::SYSTEM_ERROR, error))?;
+        let address = advertised(&self.shared.options.remoting_access, self.client.local());
+        for broker in &mut route.broker_datas {
+            broker.broker_addrs.values_mut().for_each(|of_broker| of_broker.clone_from(&address));
+            self.state().routed.insert(broker.broker_name.clone());
+        }
+        Ok(Command { body: Bytes::from(json::to_java(&route)).into(), ..Command::default() })
+    }
+
+    /// The answer offers no short heartbeats, so each is whole and can be said again to a broker that comes later.
+    async fn register(self: &Arc<Self>, command: Command) -> Answered {
+        let (body, came) = (command.body.to_bytes(), self.shared.steady());
+        if body.len() > HEARTBEAT_BYTES_MAX {
+            let remark = format!("a heartbeat through a Proxy has at most {HEARTBEAT_BYTES_MAX} bytes");
+            return Err(refusal(response::SYSTEM_ERROR, remark));
+        }
+        let data: HeartbeatData = json::from_java(&body).map_err(|error| refusal(response::SYSTEM_ERROR, error))?;
+        let groups: Vec<String> = data.consumer_data_set.iter().map(|data| data.group_name.clone()).collect();
+        let mut brokers = std::mem::take(&mut self.state().routed);
+        if !self.heartbeat().is_some_and(|last| last.data == data && came < last.came + HEARTBEAT_ROUND) {
+            self.state().heartbeat = Some(Arc::new(Heartbeat { command, data, came }));
+        } else if brokers.is_empty() {
+            return Ok(Command::default());
+        }
+        // It may have asked for its routes over another connection.
+        for group in groups {
+            brokers.extend(self.brokers_of_group(&group).await);
+        }
+        Ok(self.broadcast(brokers, &Command { code: request::HEART_BEAT, ..Command::default() }).await)
+    }
+
+    async fn unregister(self: &Arc<Self>, command: &Command) -> Command {
+        // Or a new link would enter the group again.
+        if let Some(last) = &mut self.state().heartbeat {
+            let mut data = last.data.clone();
+            data.producer_data_set.retain(|data| Some(&*data.group_name) != command.ext.get("producerGroup"));
+            data.consumer_data_set.retain(|data| Some(&*data.group_name) != command.ext.get("consumerGroup"));
+            let command = Command { body: Bytes::from(json::to_java(&data)).into(), ..last.command.clone() };
+            *last = Arc::new(Heartbeat { command, data, came: last.came });
+        }
+        self.broadcast(HashSet::new(), command).await
+    }
+
+    /// To these brokers and to those with a link. One that misses it has lost its connection, and with it what it knew of the client.
+    async fn broadcast(self: &Arc<Self>, mut brokers: HashSet<String>, command: &Command) -> Command {
+        brokers.extend(self.state().links.keys().cloned());
+        let answers: Vec<_> = brokers.iter().map(|broker| self.ask(broker, command.clone())).collect();
+        let all = async {
+            for answer in answers {
+                let _whatever = answer.await;
+            }
+        };
+        let _late = tokio::time::timeout(BROADCAST_TIME_MAX, all).await;
+        Command::default()
+    }
+}
+
+/// The Proxy's address in routes: `remotingAccessAddr`, with or without a port, or else where the client's connection arrived.
+fn advertised(access: &str, local: SocketAddr) -> String {
+    match access.parse() {
+        Ok(ip) => SocketAddr::new(ip, local.port()).to_string(),
+        Err(_) if access.is_empty() => SocketAddr::new(local.ip().to_canonical(), local.port()).to_string(),
+        Err(_) if access.contains(':') => access.to_owned(),
+        Err(_) => format!("{access}:{}", local.port()),
+    }
+}
