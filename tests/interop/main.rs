@@ -41,6 +41,7 @@ mod store_swap;
 #[path = "../../examples/support/mod.rs"]
 mod support;
 mod toolchain;
+mod transactions;
 mod upgrade;
 
 use support::ports;

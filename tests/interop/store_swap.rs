@@ -59,7 +59,7 @@ fn a_store_of_ours_opens_in_java() {
     server.stop();
 }
 
-fn start(java: &Java, peer: Peer, directory: &Path, broker: &Broker) -> Server {
+pub fn start(java: &Java, peer: Peer, directory: &Path, broker: &Broker) -> Server {
     match peer {
         Peer::Ours => Server::ours(directory, vec![broker.clone()], None),
         Peer::Java => {

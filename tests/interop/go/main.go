@@ -1,6 +1,6 @@
 // A stock Go client against any NameServer.
 //
-//	interop namesrvAddr topic count
+//	interop namesrvAddr topic count [transactions]
 //
 // Sends count messages synchronously, count asynchronously, count one way and count in one batch, consumes all with a
 // push consumer (tags a || b), then lets one message be delivered again. Prints PASS name or FAIL name reason; the
@@ -46,7 +46,9 @@ func (r *received) count() (distinct, total int) {
 func main() {
 	rlog.SetLogLevel("error")
 	count, err := strconv.Atoi(os.Args[3])
-	if err == nil {
+	if err == nil && os.Args[len(os.Args)-1] == "transactions" {
+		err = transactions(os.Args[1], os.Args[2], count)
+	} else if err == nil {
 		err = run(os.Args[1], os.Args[2], count)
 	}
 	if err != nil {

@@ -62,6 +62,7 @@ pub enum Asked {
     },
     /// An operator.
     Wish,
+    Transaction(super::transactions::Purpose),
     /// Somebody who sends a message that is to wait.
     Delayed {
         number: u64,
@@ -272,6 +273,10 @@ impl World {
                 Ok(())
             }
             Asked::Look { name, is_leader } => self.looked_at(member, &name, is_leader, answer),
+            Asked::Transaction(purpose) => {
+                self.transaction_answered(member, purpose, answer);
+                Ok(())
+            }
             Asked::Wish => {
                 self.coverage.met(if answer.code == 0 { "operators' wishes" } else { "operators refused" });
                 Ok(())

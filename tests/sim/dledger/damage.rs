@@ -97,7 +97,12 @@ fn is_noticed(record: &[u8], at: usize) -> bool {
 impl World {
     /// A bit turns in any record of a member, and some of what is derived from the log may go with it.
     pub(super) fn turn_bit(&mut self, member: usize) {
-        if self.damage.is_there() || !self.may_lose(member) || self.nodes[member].life.is_none() {
+        // A damaged half message is a lost transaction.
+        if self.transactions.are_on
+            || self.damage.is_there()
+            || !self.may_lose(member)
+            || self.nodes[member].life.is_none()
+        {
             return;
         }
         self.crash(member, Crash::Process);

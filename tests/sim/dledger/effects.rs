@@ -72,6 +72,9 @@ impl World {
         for (to, message) in outcome.envelopes {
             self.post(member, to.0 as usize, message)?;
         }
+        for check in &outcome.checks {
+            self.checked(member, check)?;
+        }
         for (id, answer) in outcome.replies {
             self.reply(member, life, id, &answer)?;
         }

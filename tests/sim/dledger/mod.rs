@@ -38,6 +38,7 @@ mod replacing;
 mod seeds;
 mod settings;
 mod timers;
+mod transactions;
 mod turn;
 mod watch;
 
@@ -168,6 +169,8 @@ enum Happening {
         consumer: usize,
     },
     Create,
+    Prepare,
+    EndTransaction(transactions::Word),
     Settle,
     LookAtSettings,
     CopyTables,
@@ -231,6 +234,7 @@ struct World {
     damage: Damage,
     replacing: Replacing,
     elected: Elected,
+    transactions: transactions::Transactions,
     votes: Votes,
     agreed: Agreed,
     coverage: Coverage,
@@ -263,6 +267,7 @@ fn world(seed: u64, bug: Option<Bug>) -> World {
         replacing: Replacing::default(),
         settings: Settings::default(),
         elected: Elected::default(),
+        transactions: transactions::Transactions::default(),
         votes: Votes::default(),
         agreed: Agreed::default(),
         coverage: Coverage::default(),
@@ -417,7 +422,11 @@ impl World {
 
     /// Whether all that goes on beside the load has come to its end.
     fn is_done(&self) -> bool {
-        self.delays.is_empty() && self.timers.is_done() && !self.is_replacing() && !self.leads_with_damage()
+        self.delays.is_empty()
+            && self.timers.is_done()
+            && self.transactions.are_done()
+            && !self.is_replacing()
+            && !self.leads_with_damage()
     }
 
     fn scan(&mut self, member: usize, scan: &dyn Scan) {
@@ -501,6 +510,8 @@ impl World {
             Happening::SendTimer => self.send_timer(),
             Happening::Consume { consumer } => self.consume(consumer),
             Happening::Create => self.create(),
+            Happening::Prepare => self.prepare(),
+            Happening::EndTransaction(word) => self.end_transaction(word),
             Happening::Settle => self.settle_something(),
             Happening::LookAtSettings => self.look_at_settings(),
             Happening::CopyTables => self.copy_tables(),

@@ -29,7 +29,7 @@ const KNOWN_FROM: [(Bug, u64); 7] = [
 /// and counted one of which all had expired from 0.
 const ONCE_FAILED: [u64; 5] = [196, 648, 1_231, 1_628, 2_915];
 
-fn number(name: &str) -> Option<u64> {
+pub(super) fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 

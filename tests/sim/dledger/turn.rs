@@ -13,6 +13,7 @@ use mqcontainer::broker::machine::{Before, Host, Input, Writing};
 use mqcontainer::broker::scan::Scan;
 use mqcontainer::config::Broker;
 use mqcontainer::env::Disk;
+use mqcontainer::protocol::codes::request::CHECK_TRANSACTION_STATE;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::{Now, PhysicalOffset, QueueOffset};
 use mqcontainer::protocol::raft::{MemberId, Message};
@@ -75,6 +76,8 @@ pub struct Outcome {
     pub jobs: Vec<Job>,
     pub files: Vec<FileWrite>,
     pub envelopes: Vec<(MemberId, Message)>,
+    /// Questions to producers.
+    pub checks: Vec<Command>,
     pub pulls: Vec<Pull>,
     pub reads: Vec<(usize, QueueOffset)>,
     pub scans: Vec<Arc<dyn Scan>>,
@@ -119,6 +122,7 @@ impl Host for Outcome {
                 self.finds_source |= source.is_some() && source != self.source;
                 self.source = source;
             }
+            Action::Push { command, .. } if command.code == CHECK_TRANSACTION_STATE => self.checks.push(command),
             Action::Pull { pull } => self.pulls.push(*pull),
             Action::ReadDelayed { level, from } => self.reads.push((level, from)),
             Action::Scan(scan) => self.scans.push(scan),
@@ -153,6 +157,7 @@ impl Outcome {
             jobs: Vec::new(),
             files: Vec::new(),
             envelopes: Vec::new(),
+            checks: Vec::new(),
             pulls: Vec::new(),
             reads: Vec::new(),
             scans: Vec::new(),
@@ -183,6 +188,8 @@ impl Outcome {
         let body = || record.body.to_vec();
         match record.topic {
             delayed::TOPIC => self.delayed.push(Delayed::Delivered(body())),
+            // Written when its half message has been read, not when it was asked for.
+            super::transactions::TOPIC => {}
             topic_name::DLEDGER_TABLES => self.changed_tables = true,
             topic_name::SCHEDULE => {
                 self.took_message = true;

@@ -78,6 +78,7 @@ impl World {
         }
         self.delays.committed(&self.agreed.bytes);
         self.timers.committed(&self.agreed.bytes)?;
+        self.transactions.agreed(&self.agreed.bytes)?;
         node.committed = committed;
         let leads = living.leads();
         if has_grown && leads { self.look_at_quorum(member, committed) } else { Ok(()) }

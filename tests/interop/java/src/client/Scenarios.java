@@ -32,6 +32,8 @@ public final class Scenarios {
         Rebalance.register(this);
         Orderly.register(this);
         Reply.register(this);
+        Transactions.register(this);
+        Trace.register(this);
         Retry.register(this);
         Pull.register(this);
         Lite.register(this);

@@ -1,0 +1,136 @@
+//! What the other kinds of messages cost a broker, beside Java's: the stock client loads one of them while the other is paused.
+//!
+//! ```text
+//! for each load:  both brokers start -> each is warmed -> rounds in turns -> medians of the server's CPU for one piece of work
+//! ```
+//!
+//!     cargo bench --bench kinds                    all loads (needs java and mvn), about 5 minutes each
+//!     cargo bench --bench kinds -- transaction     one of them
+//!
+//! CPU is the broker's user and system time from /proc, NameServer left out.
+
+#![allow(clippy::disallowed_methods, reason = "a bench starts processes and waits for them")]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a bench that cannot go on ends")]
+
+#[path = "../harness/mod.rs"]
+mod harness;
+
+use std::io::{BufRead, BufReader};
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use clap::Parser;
+
+use harness::deployment::{Deployment, Group, Kind, Plan};
+use harness::figures::{median, show};
+use harness::machine::{self, Machine};
+
+/// Work that a program of benches/java does: `class namesrv warmupSeconds seconds`, which prints "begin", and "end" with the pieces since.
+struct Load {
+    name: &'static str,
+    class: &'static str,
+    /// Lines for the broker.
+    conf: &'static str,
+}
+
+const LOADS: &[Load] = &[
+    // A half message of 1 KiB and its commit.
+    Load { name: "transaction", class: "Commit", conf: "" },
+];
+
+/// Of each round, for the client's own compiler.
+const CLIENT_WARM_UP_SECONDS: u32 = 5;
+
+/// What the other kinds of messages cost a broker
+#[derive(Parser)]
+struct Arguments {
+    /// Names of loads; none means all
+    loads: Vec<String>,
+    /// Turns of each broker
+    #[arg(long, default_value_t = 3)]
+    rounds: usize,
+    /// Measured seconds of a turn
+    #[arg(long, default_value_t = 30)]
+    seconds: u32,
+    /// Seconds of load before Java's broker is measured
+    #[arg(long, default_value_t = 90)]
+    warm_up: u32,
+    /// Our program
+    #[arg(long, default_value = env!("CARGO_BIN_EXE_mqcontainer"))]
+    server: PathBuf,
+    /// Passed by cargo
+    #[arg(long, hide = true)]
+    bench: bool,
+}
+
+impl Arguments {
+    fn wants(&self, name: &str) -> bool {
+        self.loads.is_empty() || self.loads.iter().any(|wanted| wanted == name)
+    }
+
+    fn deploy(&self, kind: Kind, java: &str, conf: &str) -> Deployment {
+        let (server, java) = (self.server.clone(), Some(java.to_owned()));
+        let conf = format!("waitTimeMillsInSendQueue=10000\n{conf}");
+        Deployment::start(&Plan { kind, brokers: 1, group: Group::Masters, server, java, sync_flush: false, conf })
+    }
+}
+
+fn main() {
+    let arguments = Arguments::parse();
+    let java = harness::process::java_class_path();
+    println!("{}; load average {}", Machine::now().line(), machine::load_average());
+    for load in LOADS.iter().filter(|load| arguments.wants(load.name)) {
+        compare(&arguments, load, &java);
+    }
+}
+
+fn compare(arguments: &Arguments, load: &Load, java: &str) {
+    let mut sides = [Kind::OneContainer, Kind::JavaContainer].map(|kind| {
+        let deployment = arguments.deploy(kind, java, load.conf);
+        if kind.is_java() {
+            cpu_micros(&deployment, load, java, arguments.warm_up);
+        }
+        deployment.pause();
+        (deployment, Vec::new())
+    });
+    for _ in 0..arguments.rounds {
+        for (deployment, samples) in &mut sides {
+            deployment.resume();
+            samples.push(cpu_micros(deployment, load, java, arguments.seconds));
+            deployment.pause();
+        }
+    }
+    let [ours, javas] = sides.map(|(_, samples)| median(samples).expect("at least one round"));
+    println!("{}: {} us of server CPU, Java {} us, ratio {}", load.name, show(ours), show(javas), show(ours / javas));
+}
+
+/// One run of a load: the server's CPU for each piece of work.
+fn cpu_micros(deployment: &Deployment, load: &Load, java: &str, seconds: u32) -> f64 {
+    let mut client = Command::new("java")
+        .args(["-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", java])
+        .arg(format!("-Duser.home={}", deployment.directory().display()))
+        .args([load.class, &deployment.namesrv, &CLIENT_WARM_UP_SECONDS.to_string(), &seconds.to_string()])
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let (mut began, mut result) = (Duration::ZERO, None);
+    for line in BufReader::new(client.stdout.take().unwrap()).lines().map(Result::unwrap) {
+        if line == "begin" {
+            began = deployment.usage().cpu;
+        } else if let Some(pieces) = line.strip_prefix("end ") {
+            result = Some((deployment.usage().cpu.saturating_sub(began), pieces.parse::<f64>().unwrap()));
+        }
+    }
+    assert!(client.wait().unwrap().success(), "{} has failed", load.class);
+    let (cpu, pieces) = result.expect("the load says how much it has done");
+    let micros = cpu.as_secs_f64() * 1e6 / pieces;
+    eprintln!(
+        "{}, {}: {} a second, {} us",
+        load.name,
+        deployment.kind.name(),
+        show(pieces / f64::from(seconds)),
+        show(micros)
+    );
+    micros
+}

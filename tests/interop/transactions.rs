@@ -1,0 +1,54 @@
+//! Transactions and traces of stock clients, and a store that changes hands while transactions are open.
+
+use std::path::Path;
+use std::process::Command;
+
+use crate::server::{Broker, Peer, peer};
+use crate::store_swap::start;
+use crate::{run, toolchain};
+
+/// A broker that checks every second, with further lines of its .conf.
+fn broker(directory: &Path, more: &str) -> Broker {
+    Broker::replica(
+        "broker-a",
+        0,
+        &format!("transactionTimeOut=1000\ntransactionCheckInterval=1000\n{more}"),
+        directory,
+    )
+}
+
+#[test]
+fn java_clients_end_transactions_and_leave_traces() {
+    let Some(java) = toolchain::java() else { return };
+    let directory = tempfile::tempdir().unwrap();
+    let broker =
+        broker(directory.path(), "transactionCheckMax=3\ntransactionOpBatchInterval=10\ntraceTopicEnable=true");
+    run::scenarios(java, &start(java, peer(), directory.path(), &broker), &["transaction", "trace"]);
+}
+
+#[test]
+fn the_go_client_ends_transactions() {
+    let (Some(java), Some(go)) = (toolchain::java(), toolchain::go()) else { return };
+    let directory = tempfile::tempdir().unwrap();
+    let broker = broker(directory.path(), "transactionCheckMax=1000\ntransactionOpBatchInterval=10");
+    let server = start(java, peer(), directory.path(), &broker);
+    let mut command = Command::new(go);
+    command.args([&server.namesrv, "GoTransactions", "5", "transactions"]).env("HOME", server.directory());
+    run::verdict(command, &server);
+}
+
+/// Each broker is killed; Java before it has written any operation.
+#[test]
+fn open_transactions_go_to_java_and_back() {
+    let Some(java) = toolchain::java() else { return };
+    let directory = tempfile::tempdir().unwrap();
+    let broker = broker(directory.path(), "transactionCheckMax=1000\ntransactionOpBatchInterval=3600000");
+    let lives: [(Peer, &[&str]); 3] = [
+        (Peer::Ours, &["left=OfOurs", "transactions_left"]),
+        (Peer::Java, &["broker=java", "found=OfOurs", "transactions_found", "left=OfJava", "transactions_left"]),
+        (Peer::Ours, &["found=OfJava", "transactions_found"]),
+    ];
+    for (peer, scenarios) in lives {
+        run::java(java, &start(java, peer, directory.path(), &broker), "Scenarios", scenarios);
+    }
+}
