@@ -41,6 +41,7 @@ use super::consumption::search::Filters;
 use super::error::Error;
 use super::event::{Event, Pulled};
 use super::leadership::Leadership;
+use super::lite::{self, Lite};
 use super::pop::{self, Pops};
 use super::queue_ends::Ends;
 use super::replicas::Replicas;
@@ -93,6 +94,7 @@ pub struct Core {
     pub(super) catalogue: Catalogue,
     pub(super) clients: Clients,
     pub(super) transactions: Transactions,
+    pub(super) lite: Lite,
     pub(super) consumption: Consumption,
     pub(super) pops: Pops,
     pub(super) schedule: Schedule,
@@ -175,6 +177,7 @@ impl Core {
             leadership,
             answers,
             transactions: Transactions::default(),
+            lite: Lite::default(),
             stats: Stats::default(),
             topics_seen: None,
             early: Early::default(),
@@ -200,6 +203,7 @@ impl Core {
             Event::NothingPulled { pull, read } => self.nothing_pulled(pull, &read, actions),
             Event::RecordRead { then, record } => self.record_read(then, record, actions),
             Event::TransactionsRead(found) => requests::transaction::found(self, *found, actions),
+            Event::LiteRead(found) => lite::found(self, *found, actions),
             Event::ReplyPushed { reply, answer } => self.reply_pushed(reply, answer, actions),
             Event::DelayedRead { level, from, units } => self.delayed_read(level, from, units, actions),
             Event::OffsetsFound { search, offsets } => self.offsets_found(now, &search, offsets, actions),
@@ -303,6 +307,7 @@ impl Core {
         self.answer_early(now, actions);
         requests::transaction::upkeep(self, actions);
         pop::upkeep(self, actions);
+        lite::upkeep(self, actions);
         self.ask_for_ends(actions);
         self.keep_timers(actions);
         if self.delivers() {
@@ -350,6 +355,7 @@ impl Core {
             self.schedule.timers.next_deadline(),
             self.join_deadline(),
             self.transactions.next_deadline(),
+            self.lite.next_deadline(),
             self.replica().and_then(|replica| replica.next_deadline(self.turn.view.log_range().1)),
             self.early_deadline(),
             self.ends_deadline(),
@@ -387,6 +393,7 @@ impl Core {
 
     fn connection_closed(&mut self, connection: ConnectionId, actions: &mut Vec<Action>) {
         self.clients.producers.closed(connection);
+        lite::closed(self, Some(connection), actions);
         let changed = self.clients.consumers.closed(connection);
         notify(&self.catalogue, &self.turn, &changed, actions);
         self.pops.closed(connection, &self.turn, actions);
@@ -448,6 +455,10 @@ impl Core {
 
     fn arrived(&mut self, now: Millis, arrivals: Vec<Arrival>, actions: &mut Vec<Action>) {
         for arrival in arrivals {
+            if crate::protocol::lite::split(&arrival.topic).is_some() {
+                lite::arrived(self, &arrival);
+                continue;
+            }
             if self.inherits_topics() {
                 self.inherit_topic(now, &arrival.topic, arrival.queue);
             }
@@ -492,6 +503,7 @@ impl Core {
         self.raft_event(now, raft::Event::Broken { reason: "the broker stops".to_owned() }, actions);
         self.replica_ends(actions);
         self.pops.stopping(&self.turn, actions);
+        lite::closed(self, None, actions);
         self.release_waiting(actions);
     }
 
@@ -505,6 +517,7 @@ impl Core {
         silent.dedup();
         let reason = "no heartbeat for 120 s";
         actions.extend(silent.into_iter().map(|connection| Action::Disconnect { connection, reason }));
+        lite::housekeeping(self, actions);
         self.clients.locks.expire(now);
         self.pops.housekeeping();
     }

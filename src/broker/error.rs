@@ -28,6 +28,38 @@ pub enum Error {
         /// Request code.
         code: i32,
     },
+    /// The code belongs to something that this program leaves out.
+    #[error(" request type {code} not supported: {why}")]
+    LeftOut {
+        /// Request code.
+        code: i32,
+        /// What that is, and what there is instead.
+        why: &'static str,
+    },
+    /// There is no room for another lite topic.
+    #[error("this broker has {limit} lite topics; set lite.topic.expiration, or raise maxLmqConsumeQueueNum")]
+    LiteTopicsFull {
+        /// How many there may be.
+        limit: usize,
+    },
+    /// There is no room for another subscription to one.
+    #[error("clients may subscribe to {limit} lite topics in all (maxLiteSubscriptionCount)")]
+    LiteSubscriptionsFull {
+        /// How many there may be.
+        limit: usize,
+    },
+    /// A group does not allow such a subscription.
+    #[error("the subscription is refused: {why}")]
+    LiteSubscriptionIllegal {
+        /// Why not.
+        why: &'static str,
+    },
+    /// A consumer names a message that its lite topic has never had.
+    #[error("the lite topic has no message {offset}")]
+    LiteMessageUnknown {
+        /// Its number.
+        offset: crate::protocol::ids::QueueOffset,
+    },
     /// A topic name that breaks the rules.
     #[error("{reason}")]
     TopicIllegal {
@@ -361,7 +393,7 @@ impl Error {
             Error::RecallDisabled => response::NO_PERMISSION,
             Error::RecallReadOnly => response::SERVICE_NOT_AVAILABLE,
             Error::RecallIllegal { .. } => response::ILLEGAL_OPERATION,
-            Error::CodeUnknown { .. } => response::REQUEST_CODE_NOT_SUPPORTED,
+            Error::CodeUnknown { .. } | Error::LeftOut { .. } => response::REQUEST_CODE_NOT_SUPPORTED,
             Error::Busy { .. } | Error::Late { .. } | Error::SlaveNotReadable { .. } => response::SYSTEM_BUSY,
             Error::SlaveNotWritable { .. }
             | Error::NotLeader { .. }
@@ -379,7 +411,10 @@ impl Error {
             | Error::GroupForbidden { .. }
             | Error::TransactionRejected { .. }
             | Error::ConfigForbidden { .. } => response::NO_PERMISSION,
-            Error::TransactionClosed { .. } => response::ILLEGAL_OPERATION,
+            Error::LiteTopicsFull { .. } => response::LMQ_QUOTA_EXCEEDED,
+            Error::LiteSubscriptionsFull { .. } => response::LITE_SUBSCRIPTION_QUOTA_EXCEEDED,
+            Error::LiteMessageUnknown { .. } => response::NO_MESSAGE,
+            Error::TransactionClosed { .. } | Error::LiteSubscriptionIllegal { .. } => response::ILLEGAL_OPERATION,
             Error::TopicNotExist { .. } => response::TOPIC_NOT_EXIST,
             Error::GroupNotExist { .. } => response::SUBSCRIPTION_GROUP_NOT_EXIST,
             Error::SubscriptionGroupUnknown { .. } | Error::SubscriptionNotExist { .. } => {

@@ -53,6 +53,8 @@ pub enum Event {
     },
     /// Half messages were read, or what the log says of them.
     TransactionsRead(Box<super::transactions::Found>),
+    /// Queues of lite topics were read.
+    LiteRead(Box<super::lite::Found>),
     /// The client that has asked has taken its reply, or not.
     ReplyPushed {
         /// The reply.

@@ -8,7 +8,8 @@ impl Core {
     /// The oldest record that is needed for something that is still to happen. Who names one copies it forward when
     /// [`crate::store::View::expiring`] has passed it, and names a later one once the copy is durable.
     pub(super) fn needed_from(&self) -> Option<PhysicalOffset> {
-        let needs: &[Option<PhysicalOffset>] = &[self.pops.needed_from()];
+        let needs: &[Option<PhysicalOffset>] =
+            &[self.pops.needed_from(), super::requests::transaction::needed_from(self)];
         needs.iter().flatten().min().copied()
     }
 }
@@ -19,6 +20,7 @@ impl AfterAppend {
         match self {
             AfterAppend::Timer { .. } => true,
             AfterAppend::Pop(written) => written.is_essential(),
+            AfterAppend::Transaction(written) => written.copies_forward(),
             _ => false,
         }
     }

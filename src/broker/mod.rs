@@ -15,7 +15,7 @@
 //! catalogue/    topics, groups and their changes          clients/     who is connected, locks of queues
 //! consumption/  offsets, pulls that wait for messages     schedule/    what is delivered later
 //! answers/      who waits until a promise is safe         leadership/  who decides the role; logs of the others (role/, raft/, controlled/, replicas.rs)
-//! transactions/ half messages, until their producers decide
+//! transactions/ half messages, until their producers decide   lite/        subscribers of lite topics, and what they hold
 //! ```
 //!
 //! The actor drains its mailbox into one batch: many requests become one write, one sync, one round of replies. Pulls and
@@ -47,7 +47,9 @@ pub mod handle;
 mod keeping;
 mod lag;
 pub mod leadership;
+mod left_out;
 mod links;
+pub mod lite;
 pub mod machine;
 mod metadata;
 mod open;

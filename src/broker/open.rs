@@ -265,6 +265,9 @@ pub fn open(
     let mut core = Core::new(Arc::clone(config), store.view(), &loaded, now, seed)
         .map_err(|(file, error)| unreadable(&folder, file, &error))?;
     core.restore(now.wall, &lost);
+    for sentence in super::left_out::in_store(&**disk, &core.catalogue.topics, &core.turn) {
+        tracing::warn!(broker = %config.identity, "{sentence}");
+    }
     if is_slave && store.lacks_ends(&**disk) {
         core.miss_ends();
     }

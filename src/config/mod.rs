@@ -39,8 +39,9 @@ mod values;
 pub use checked::ControllerMode;
 pub use checked::{
     Addresses, Broker, BrokerLimits, Config, Container, ContainerLimits, ContainerPorts, Controller, DelayLevels,
-    Dledger, Flush, FlushDiskType, Group, Http, KeyIndex, LogFile, Namesrv, Peer, Pop, Ports, Proxy, Registration,
-    Replication, Requests, Retention, Role, STORE_FILES, StoreOptions, Timers, Topics, Transactions, Transfer,
+    Dledger, Flush, FlushDiskType, Group, Http, KeyIndex, Lite, LogFile, Namesrv, Peer, Pop, Ports, Proxy,
+    Registration, Replication, Requests, Retention, Role, STORE_FILES, StoreOptions, Timers, Topics, Transactions,
+    Transfer,
 };
 pub use document::{document, ignored_keys};
 pub use error::{Error, Errors, PathCollision, Place, Warning, Warnings};

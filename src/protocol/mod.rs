@@ -20,6 +20,7 @@ pub mod headers;
 pub mod ids;
 pub mod java_hash;
 pub mod json;
+pub mod lite;
 pub mod message_id;
 pub mod pop;
 pub mod properties;

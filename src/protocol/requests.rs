@@ -189,6 +189,16 @@ table! {
         GET_SYSTEM_TOPIC_LIST_FROM_BROKER        | Control | Nothing;
         QUERY_TOPIC_CONSUME_BY_WHO               | Control | Nothing;
 
+        // Lite topics
+        POP_LITE_MESSAGE                         | Fetch   | Lock;
+        LITE_SUBSCRIPTION_CTL                    | Control | Lock;
+        GET_BROKER_LITE_INFO                     | Control | Nothing;
+        GET_PARENT_TOPIC_INFO                    | Control | Nothing;
+        GET_LITE_TOPIC_INFO                      | Control | Nothing;
+        GET_LITE_CLIENT_INFO                     | Control | Nothing;
+        GET_LITE_GROUP_INFO                      | Control | Nothing;
+        TRIGGER_LITE_DISPATCH                    | Control | Nothing;
+
         // Groups and clients
         UPDATE_AND_CREATE_SUBSCRIPTIONGROUP      | Control | Tables;
         UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST | Control | Tables;
@@ -339,21 +349,10 @@ mod tests {
     ];
 
     /// What Java serves and this program refuses.
-    const REFUSED: [&[i32]; 7] = [
+    const REFUSED: [&[i32]; 6] = [
         // POP in RocksDB.
         &[POP_ROLLBACK],
         &[QUERY_ASSIGNMENT, SET_MESSAGE_REQUEST_MODE],
-        // Lite topics.
-        &[
-            POP_LITE_MESSAGE,
-            LITE_SUBSCRIPTION_CTL,
-            GET_BROKER_LITE_INFO,
-            GET_PARENT_TOPIC_INFO,
-            GET_LITE_TOPIC_INFO,
-            GET_LITE_CLIENT_INFO,
-            GET_LITE_GROUP_INFO,
-            TRIGGER_LITE_DISPATCH,
-        ],
         // Access.
         &[
             AUTH_CREATE_USER,

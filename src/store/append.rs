@@ -18,6 +18,7 @@ use smallvec::SmallVec;
 use super::consume_queue::Queue;
 use super::error::{AppendError, Error};
 use super::layout;
+use super::lite;
 use super::raw::Piece;
 use super::shared::Shared;
 use crate::env::File;
@@ -235,6 +236,8 @@ impl Writer {
         self.buffer.reserve(records.map(|message| record::size_of(&message.as_record())).sum());
         let mut draft = Draft::with_capacity(batch.len());
         for append in batch {
+            let numbered = lite::numbered(&self.shared, append);
+            let append = numbered.as_ref().unwrap_or(append);
             let size = match self.check(append) {
                 Ok(size) => size,
                 Err(error) => {
@@ -252,7 +255,7 @@ impl Writer {
                 continue;
             }
             draft.members.push(outcome.results.len());
-            let appended = self.encode(append, now, &mut draft);
+            let appended = self.encode(append, numbered.is_some(), now, &mut draft);
             if append.messages.iter().zip(&appended.physical).any(|(message, at)| lacks_sector(message, *at)) {
                 outcome.lacking = Some(appended.end);
             }
@@ -319,7 +322,7 @@ impl Writer {
         self.buffer.extend_from_slice(&record::blank(remaining));
     }
 
-    fn encode(&mut self, append: &Append, now: Millis, draft: &mut Draft) -> Appended {
+    fn encode(&mut self, append: &Append, is_lite: bool, now: Millis, draft: &mut Draft) -> Appended {
         let mut physical = SmallVec::with_capacity(append.messages.len());
         let mut first = QueueOffset(0);
         for message in &append.messages {
@@ -330,6 +333,9 @@ impl Writer {
                 let queue = self.shared.queues.get_or_create(&message.topic, message.queue, name);
                 offset = queue.assign();
                 draft.places.push(Place { position, queue, offset });
+                if is_lite && let Some(queue) = lite::queue_for(&self.shared, message) {
+                    draft.places.push(Place { position, offset: queue.assign(), queue });
+                }
             }
             if physical.is_empty() {
                 first = offset;

@@ -238,6 +238,11 @@ impl Queue {
         QueueOffset(state.next - 1)
     }
 
+    /// The same, without moving on.
+    pub(super) fn assigned(&self) -> QueueOffset {
+        QueueOffset(self.lock().next)
+    }
+
     /// Takes back the newest assignment: its message was not written.
     pub(super) fn unassign(&self, offset: QueueOffset) {
         let mut state = self.lock();

@@ -16,6 +16,7 @@ use super::tail::Slabs;
 use super::told::Told;
 use crate::env::{Disk, OpenMode};
 use crate::protocol::ids::{PhysicalOffset, QueueId};
+use crate::protocol::lite;
 
 /// A file that was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,7 +125,23 @@ impl Queues {
         self.doomed.lock().unwrap_or_else(PoisonError::into_inner).insert(topic.to_owned());
         let removed = self.table.write().unwrap_or_else(PoisonError::into_inner).remove(topic);
         self.told.is_out_of_date();
-        removed.iter().flat_map(TopicQueues::iter).cloned().collect()
+        let below = if lite::split(topic).is_none() { self.lite(Some(topic)) } else { Vec::new() };
+        removed
+            .iter()
+            .flat_map(TopicQueues::iter)
+            .cloned()
+            .chain(below.iter().flat_map(|name| self.remove(name)))
+            .collect()
+    }
+
+    /// Names of the queues of the lite topics of one topic or of all, sorted. They go with their topic.
+    pub(super) fn lite(&self, parent: Option<&str>) -> Vec<Arc<str>> {
+        let is_meant =
+            |name: &&Arc<str>| lite::split(name).is_some_and(|(of, _)| parent.is_none_or(|parent| parent == of));
+        let mut names: Vec<_> =
+            self.table.read().unwrap_or_else(PoisonError::into_inner).keys().filter(is_meant).cloned().collect();
+        names.sort_unstable();
+        names
     }
 
     /// Deletes the files of a topic that was removed.
@@ -132,8 +149,13 @@ impl Queues {
         let dir = self.dir.join(topic);
         let removed = disk.remove_dir(&dir).map_err(Error::io("delete", &dir));
         // Also after a failure: no queue may be left out of a checkpoint for ever.
-        self.doomed.lock().unwrap_or_else(PoisonError::into_inner).remove(topic);
-        removed
+        let below: Vec<String> = {
+            let (mut doomed, prefix) =
+                (self.doomed.lock().unwrap_or_else(PoisonError::into_inner), lite::queue_name(topic, ""));
+            doomed.remove(topic);
+            doomed.range(prefix.clone()..).take_while(|name| name.starts_with(&prefix)).cloned().collect()
+        };
+        below.iter().map(|name| self.delete_files(disk, name)).fold(removed, Result::and)
     }
 
     /// Whether a topic's files are still to be deleted.

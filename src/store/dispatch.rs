@@ -7,6 +7,7 @@ use super::consume_queue::{Numbering, Pushed, Queue, Unit};
 use super::damage;
 use super::index::Key;
 use super::layout;
+use super::lite;
 use super::options::millis;
 use super::shared::Shared;
 use crate::config::DelayLevels;
@@ -63,6 +64,8 @@ pub(super) struct Enqueued {
     pub(super) grown: isize,
     /// The queue lost units that its files still hold: its topic was deleted and made anew.
     pub(super) restarted: Option<Arc<Queue>>,
+    /// The same record in the queue of its lite topic.
+    pub(super) lite: Option<Box<Enqueued>>,
 }
 
 /// The queue a record has its number in; none for half and rolled back messages, but for a lost one.
@@ -101,7 +104,10 @@ pub(super) fn dispatch(
     let labels = Labels::of(record);
     let known = known.filter(|queue| !queue.is_deleted());
     let dispatched = match known.or_else(|| queue_of(shared, record)) {
-        Some(queue) => Dispatched::Readable(enqueue(shared, &queue, record, &labels, numbering)?),
+        Some(queue) => {
+            let enqueued = enqueue(shared, (&queue, record.queue_offset), record, &labels, numbering)?;
+            Dispatched::Readable(Enqueued { lite: enqueue_lite(shared, record, &labels, numbering), ..enqueued })
+        }
         None => Dispatched::Hidden,
     };
     let rolled_back = sys_flag::transaction(record.sys_flag) == sys_flag::TRANSACTION_ROLLBACK;
@@ -111,9 +117,31 @@ pub(super) fn dispatch(
     Ok(dispatched)
 }
 
+fn enqueue_lite(
+    shared: &Shared,
+    record: &RecordView<'_>,
+    labels: &Labels<'_>,
+    numbering: Numbering,
+) -> Option<Box<Enqueued>> {
+    let (name, offset) = labels.lite_offset.and_then(|_| lite::place_of(record))?;
+    let numbering = match numbering {
+        Numbering::Recovered if shared.deletions.has(name, record.physical_offset, record.store_timestamp) => {
+            return None;
+        }
+        // Java may have let the queue expire: what the log says counts.
+        Numbering::Recovered => Numbering::Followed,
+        numbering => numbering,
+    };
+    let enqueued = enqueue(shared, (&lite::queue(shared, name), offset), record, labels, numbering);
+    enqueued
+        .inspect_err(|gap| tracing::error!(?gap, "a message is missing in the queue of its lite topic"))
+        .ok()
+        .map(Box::new)
+}
+
 fn enqueue(
     shared: &Shared,
-    queue: &Arc<Queue>,
+    (queue, offset): (&Arc<Queue>, QueueOffset),
     record: &RecordView<'_>,
     labels: &Labels<'_>,
     numbering: Numbering,
@@ -124,23 +152,23 @@ fn enqueue(
     let unit = Unit { physical: record.physical_offset, size, tags_code };
     let arrival = Arrival {
         topic: Arc::clone(&queue.topic),
-        queue: record.queue_id,
-        queue_offset: record.queue_offset,
+        queue: queue.id,
+        queue_offset: offset,
         tags_code,
         store_time: record.store_timestamp,
         size,
     };
-    let push = queue.push(record.queue_offset, unit, numbering, &shared.queues.slabs);
+    let push = queue.push(offset, unit, numbering, &shared.queues.slabs);
     shared.queues.list(queue, push.due);
     let restarted = match push.pushed {
         Pushed::Appended => None,
         Pushed::Restarted => Some(Arc::clone(queue)),
         Pushed::Gap { expected } => {
-            let topic = record.topic.to_owned();
-            return Err(Gap { topic, queue: record.queue_id, expected, found: record.queue_offset });
+            let topic = queue.topic.to_string();
+            return Err(Gap { topic, queue: queue.id, expected, found: offset });
         }
     };
-    Ok(Enqueued { arrival, grown: push.grown, restarted })
+    Ok(Enqueued { arrival, grown: push.grown, restarted, lite: None })
 }
 
 /// The properties dispatch looks at, found in one pass; of equal names the last one counts.
@@ -150,6 +178,7 @@ struct Labels<'r> {
     keys: Option<&'r str>,
     tags: Option<&'r str>,
     delay_level: Option<&'r str>,
+    lite_offset: Option<&'r str>,
 }
 
 impl<'r> Labels<'r> {
@@ -158,6 +187,7 @@ impl<'r> Labels<'r> {
         const KEYS: &[u8] = key::KEYS.as_bytes();
         const TAGS: &[u8] = key::TAGS.as_bytes();
         const DELAY_LEVEL: &[u8] = key::DELAY_TIME_LEVEL.as_bytes();
+        const LITE_OFFSET: &[u8] = key::INNER_MULTI_QUEUE_OFFSET.as_bytes();
         let mut labels = Labels::default();
         for (name, value) in properties::pairs(record.properties) {
             let label = match name {
@@ -165,6 +195,7 @@ impl<'r> Labels<'r> {
                 KEYS => &mut labels.keys,
                 TAGS => &mut labels.tags,
                 DELAY_LEVEL => &mut labels.delay_level,
+                LITE_OFFSET => &mut labels.lite_offset,
                 _ => continue,
             };
             *label = std::str::from_utf8(value).ok();

@@ -93,6 +93,9 @@ impl News<'_> {
         self.arrivals.push(enqueued.arrival);
         self.grown += enqueued.grown;
         self.restarted.extend(enqueued.restarted);
+        if let Some(lite) = enqueued.lite {
+            self.add(Dispatched::Readable(*lite));
+        }
     }
 
     /// A change of the tables was dispatched.

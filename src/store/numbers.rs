@@ -10,6 +10,7 @@ use bytes::Bytes;
 use super::consume_queue::Queue;
 use super::dispatch;
 use super::error::Error;
+use super::lite;
 use super::shared::Shared;
 use super::walk::walk;
 use crate::ordered::OrderedMap;
@@ -55,6 +56,10 @@ pub(super) fn count(
         }
         if let Some(queue) = dispatch::queue_of(shared, record) {
             queues.insert(queue.serial, (queue, record.queue_offset + 1));
+            if let Some((name, offset)) = lite::place_of(record) {
+                let queue = lite::queue(shared, name);
+                queues.insert(queue.serial, (queue, offset + 1));
+            }
         }
         ControlFlow::Continue(())
     })?;

@@ -28,6 +28,7 @@ mod dledger_import;
 mod first_example;
 mod go;
 mod java_namesrv;
+mod lite_topics;
 mod order;
 mod prometheus;
 mod replication;

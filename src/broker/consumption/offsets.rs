@@ -12,6 +12,7 @@ use crate::ordered::OrderedMap;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::json;
+use crate::protocol::lite;
 use crate::protocol::topic_name;
 
 /// A topic and a group; written `topic@group` in the file.
@@ -256,7 +257,7 @@ impl ConsumerOffsets {
         let mut raised = self.follow_deletions(&committed, &rewinds);
         // Such a slave has the version of what it has copied.
         let copied = if is_javas { Millis(version.timestamp) } else { Millis(0) };
-        for (key, queues) in committed.into_iter().filter(|(key, _)| is_known(&key.topic)) {
+        for (key, queues) in committed.into_iter().filter(|(key, _)| is_known(lite::topic_of(&key.topic))) {
             if self.committed.len() >= PAIRS_MAX && !self.committed.contains_key(&key) {
                 continue;
             }
@@ -425,7 +426,7 @@ impl ConsumerOffsets {
 
     /// Forgets a deleted topic.
     pub fn remove_topic(&mut self, now: Millis, topic: &str) {
-        self.retain(now, |key| &*key.topic != topic);
+        self.retain(now, |key| lite::topic_of(&key.topic) != topic);
     }
 
     /// The log says there that the topic is gone. What is in the table already is of one that was made again.
@@ -435,7 +436,8 @@ impl ConsumerOffsets {
         }
     }
 
-    fn retain(&mut self, now: Millis, keep: impl Fn(&TopicGroup) -> bool) {
+    /// Forgets the pairs that are not to be kept.
+    pub fn retain(&mut self, now: Millis, keep: impl Fn(&TopicGroup) -> bool) {
         if let Some(unlogged) = &mut self.unlogged {
             unlogged.extend(entries(&self.committed).filter(|(key, _)| !keep(key)));
         }

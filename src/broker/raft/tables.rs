@@ -275,7 +275,8 @@ impl Core {
 
     /// The same for a message that is dispatched later.
     pub(in crate::broker) fn inherit_topic(&mut self, now: Millis, topic: &str, highest: QueueId) {
-        let is_known = self.catalogue.topics.get(topic).is_some() || topic_name::is_system(topic);
+        let is_known =
+            self.catalogue.topics.get(topic).is_some() || topic_name::is_system(topic) || topic_name::is_lmq(topic);
         if self.catalogue.tables.inherits.is_none() || is_known || self.catalogue.tables.disowned.contains(topic) {
             return;
         }

@@ -90,7 +90,7 @@ impl Core {
             request::GET_ALL_MESSAGE_REQUEST_MODE => broker_admin::no_request_modes().into(),
             request::GET_TIMER_CHECK_POINT => timer::checkpoint(turn).into(),
             request::GET_TIMER_METRICS => timer::metrics(catalogue, turn).into(),
-            code => return Err(Error::CodeUnknown { code }),
+            code => return Err(crate::broker::left_out::refusal(code)),
         })
     }
 }

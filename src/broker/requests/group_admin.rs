@@ -25,6 +25,7 @@ use crate::protocol::topic_name;
 
 use super::lookup::body;
 use super::topic_admin::{QUEUES_MAX, page};
+use super::topic_attributes::alter_group;
 use super::{ok, ok_json};
 
 /// UPDATE_AND_CREATE_SUBSCRIPTIONGROUP.
@@ -38,9 +39,15 @@ pub(super) fn update_groups(catalogue: &mut Catalogue, turn: &Turn, command: &Co
     put_groups(catalogue, turn, list.group_config_list)
 }
 
-fn put_groups(catalogue: &mut Catalogue, turn: &Turn, groups: Vec<SubscriptionGroupConfig>) -> Result<Answer, Error> {
-    for group in &groups {
-        check_group(catalogue, group)?;
+fn put_groups(
+    catalogue: &mut Catalogue,
+    turn: &Turn,
+    mut groups: Vec<SubscriptionGroupConfig>,
+) -> Result<Answer, Error> {
+    for group in &mut groups {
+        check_group(group)?;
+        let current = catalogue.groups.get(&group.group_name).map(|(_, known)| &known.attributes);
+        group.attributes = alter_group(current, &group.attributes)?;
     }
     let new = groups.iter().filter(|group| catalogue.groups.get(&group.group_name).is_none()).count();
     if catalogue.groups.len() + new > GROUPS_MAX {
@@ -52,7 +59,7 @@ fn put_groups(catalogue: &mut Catalogue, turn: &Turn, groups: Vec<SubscriptionGr
     Ok(Answer::changed(ConfigFile::Groups, ok()))
 }
 
-fn check_group(catalogue: &Catalogue, group: &SubscriptionGroupConfig) -> Result<(), Error> {
+fn check_group(group: &SubscriptionGroupConfig) -> Result<(), Error> {
     let name = &group.group_name;
     topic_name::check_group(name).map_err(|error| Error::InvalidParameter { reason: error.to_string() })?;
     if !(0..=QUEUES_MAX).contains(&group.retry_queue_nums) {
@@ -60,12 +67,7 @@ fn check_group(catalogue: &Catalogue, group: &SubscriptionGroupConfig) -> Result
         let reason = format!("retryQueueNums of group {name} is {queues}, expected 0 to {QUEUES_MAX}");
         return Err(Error::InvalidParameter { reason });
     }
-    // Java's groups have no attributes either (`SubscriptionGroupAttributes`); what is stored already may stay.
-    let known = catalogue.groups.get(name).map(|(_, known)| &known.attributes);
-    match group.attributes.iter().find(|(key, value)| known.and_then(|known| known.get(*key)) != Some(value)) {
-        Some((key, _)) => Err(Error::Failed { reason: format!("unsupported key: {key}") }),
-        None => Ok(()),
-    }
+    Ok(())
 }
 
 /// DELETE_SUBSCRIPTIONGROUP, with its progress when that is asked for.
@@ -79,10 +81,13 @@ pub(super) fn delete_group(
 ) -> Result<Answer, Error> {
     let header = DeleteGroupRequest::decode(&command.ext)?;
     let group = header.group_name;
+    // As in Java: nobody would find the offsets of its many queues again.
+    let is_lite =
+        catalogue.groups.get(group).is_some_and(|(_, known)| known.attributes.contains_key("lite.bind.topic"));
     if catalogue.groups.remove(turn.time.wall, group) {
         tracing::info!(broker = %turn.identity, group, clean_offset = header.clean_offset, "group deleted");
     }
-    if header.clean_offset {
+    if header.clean_offset || is_lite {
         consumption.offsets.remove_group(turn.time.wall, group);
     }
     clients.consumers.forget(group);

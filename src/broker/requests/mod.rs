@@ -16,7 +16,7 @@ pub(super) mod forward;
 mod group_admin;
 mod ha;
 pub mod lock;
-mod lookup;
+pub(super) mod lookup;
 pub mod offset;
 pub mod pull;
 pub mod query;
@@ -139,6 +139,9 @@ impl Core {
             }
             request::SEND_REPLY_MESSAGE | request::SEND_REPLY_MESSAGE_V2 => {
                 return later(self.reply(now, to, from, command, actions));
+            }
+            _ if super::lite::is_meant(command) => {
+                return super::lite::request(self, to, from.connection, command, actions);
             }
             request::END_TRANSACTION | request::RESUME_CHECK_HALF_MESSAGE => {
                 return transaction::handle(&mut self.transactions, &self.catalogue, &self.turn, to, command, actions);

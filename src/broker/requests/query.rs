@@ -14,6 +14,7 @@ use crate::protocol::headers::offset::{
 };
 use crate::protocol::headers::query::{QueryMessageRequest, QueryMessageResponse, ViewMessageRequest};
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId};
+use crate::protocol::lite;
 use crate::store::{KeyQuery, Patience, ReadError, View};
 
 use super::ok;
@@ -76,8 +77,10 @@ pub(super) fn query(turn: &Turn, command: &Command) -> Result<Query, Error> {
         request::QUERY_MESSAGE => Query::Key(key_query(turn, &QueryMessageRequest::decode(ext)?)),
         request::SEARCH_OFFSET_BY_TIMESTAMP => {
             let header = SearchOffsetRequest::decode(ext)?;
+            let lite =
+                header.lite_topic.filter(|name| !name.is_empty()).map(|name| lite::queue_name(header.topic, name));
             Query::OffsetByTime {
-                topic: header.topic.into(),
+                topic: lite.as_deref().unwrap_or(header.topic).into(),
                 queue: header.queue_id,
                 time: header.timestamp,
                 boundary: header.boundary.unwrap_or_default(),

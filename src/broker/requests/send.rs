@@ -159,6 +159,7 @@ impl Core {
         let is_half = super::transaction::begins(header, &directives)?;
         let asked = if header.queue_id.0 < 0 { self.next_queue(config.write_queue_nums) } else { header.queue_id };
         let mut properties = self.with_room_for_brokers(given);
+        crate::broker::lite::route(&self.turn, config, &mut properties)?;
         let dead = self.redirect_retry(header, command, &mut properties)?;
         let delay_level = if dead.is_some() { 0 } else { directives.delay_level };
         let (mut topic, mut queue) = dead.unwrap_or((topic, asked));

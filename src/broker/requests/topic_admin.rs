@@ -81,6 +81,7 @@ impl Core {
     pub(in crate::broker) fn forget_settings(&mut self, topic: &Arc<str>, actions: &mut Vec<Action>) {
         self.stats.remove_topic(topic);
         self.pops.topic_gone(topic);
+        self.lite.forget_topic(topic);
         for pull in self.consumption.pending_pulls.release_all(Some(topic)) {
             actions.push(Action::Reply { to: pull.to, response: self.nothing_new(&pull) });
         }

@@ -1,4 +1,4 @@
-//! Attributes of a topic and how an administrator changes them (Java: `AttributeParser`, `AttributeUtil`, `TopicAttributes`).
+//! Attributes of a topic or group, and how an administrator changes them (Java: `AttributeParser`, `AttributeUtil`, `TopicAttributes`).
 
 use std::collections::BTreeMap;
 
@@ -18,21 +18,41 @@ struct Known {
 enum Values {
     /// One of these; values that Java knows and this broker does not serve are refused as well, with the second list.
     OneOf(&'static [&'static str], &'static [&'static str]),
-    /// A number of at least -1.
-    Number,
+    /// A number from the first to the second.
+    Number(i64, i64),
+    /// Anything.
+    Text,
 }
 
 /// `TopicAttributes.ALL`. BatchCQ and COMPACTION decide how a queue is stored, MIXED is off in Java by default
 /// (`enableMixedMessageType`).
-const KNOWN: [Known; 4] = [
+const OF_TOPICS: &[Known] = &[
     Known { name: "queue.type", changeable: false, values: Values::OneOf(&["SimpleCQ"], &["BatchCQ"]) },
     Known { name: "cleanup.policy", changeable: false, values: Values::OneOf(&["DELETE"], &["COMPACTION"]) },
     Known {
         name: "message.type",
         changeable: true,
-        values: Values::OneOf(&["UNSPECIFIED", "NORMAL", "FIFO", "DELAY", "TRANSACTION"], &["MIXED"]),
+        values: Values::OneOf(
+            &["UNSPECIFIED", "NORMAL", "FIFO", "DELAY", "TRANSACTION", "PRIORITY", "LITE"],
+            &["MIXED"],
+        ),
     },
-    Known { name: "reserve.time", changeable: true, values: Values::Number },
+    Known { name: "reserve.time", changeable: true, values: Values::Number(-1, i64::MAX) },
+    Known { name: "lite.topic.expiration", changeable: true, values: Values::Number(-1, 43_200) },
+];
+
+const SWITCH: Values = Values::OneOf(&["true", "false"], &[]);
+
+/// `SubscriptionGroupAttributes.ALL`.
+const OF_GROUPS: &[Known] = &[
+    Known { name: "priority.factor", changeable: true, values: Values::Number(0, 100) },
+    Known { name: "lite.bind.topic", changeable: true, values: Values::Text },
+    Known { name: "lite.sub.model", changeable: true, values: Values::OneOf(&["Shared", "Exclusive"], &[]) },
+    Known { name: "lite.sub.reset.offset.exclusive", changeable: true, values: SWITCH },
+    Known { name: "lite.sub.reset.offset.unsubscribe", changeable: true, values: SWITCH },
+    Known { name: "lite.sub.client.quota", changeable: true, values: Values::Number(-1, i64::MAX) },
+    Known { name: "lite.sub.client.max.event.cnt", changeable: true, values: Values::Number(10, i64::MAX) },
+    Known { name: "lite.sub.wildcard", changeable: true, values: Values::Text },
 ];
 
 /// Reads `+name=value,-name` into changes, each name with its sign.
@@ -59,6 +79,15 @@ pub fn parse(text: &str) -> Result<Attributes, Error> {
 /// # Errors
 /// An unknown attribute, a value it cannot have, or a change it does not allow.
 pub fn alter(current: Option<&Attributes>, changes: &Attributes) -> Result<Attributes, Error> {
+    apply(OF_TOPICS, current, changes)
+}
+
+/// The same for a group.
+pub(super) fn alter_group(current: Option<&Attributes>, changes: &Attributes) -> Result<Attributes, Error> {
+    apply(OF_GROUPS, current, changes)
+}
+
+fn apply(table: &[Known], current: Option<&Attributes>, changes: &Attributes) -> Result<Attributes, Error> {
     let mut altered = current.cloned().unwrap_or_default();
     for (signed, value) in changes {
         let (add, name) = match (signed.strip_prefix('+'), signed.strip_prefix('-')) {
@@ -71,7 +100,7 @@ pub fn alter(current: Option<&Attributes>, changes: &Attributes) -> Result<Attri
         if changes.contains_key(&format!("{}{name}", if add { '-' } else { '+' })) {
             return Err(failed(format!("alter duplication key. key: {name}")));
         }
-        let known = KNOWN.iter().find(|known| known.name == name);
+        let known = table.iter().find(|known| known.name == name);
         let known = known.ok_or_else(|| failed(format!("unsupported key: {name}")))?;
         if !add && current.is_none() {
             return Err(failed(format!("only add attribute is supported while creating topic. key: {name}")));
@@ -100,8 +129,9 @@ fn check(known: &Known, value: &str) -> Result<(), Error> {
             Err(Error::InvalidParameter { reason: format!("{name}={value} is not supported by this broker") })
         }
         Values::OneOf(served, _) => Err(failed(format!("value {value:?} of {name} is not in set: {served:?}"))),
-        Values::Number if value.parse().is_ok_and(|number: i64| number >= -1) => Ok(()),
-        Values::Number => Err(failed(format!("value {value:?} of {name} is not in range(-1, {})", i64::MAX))),
+        Values::Number(min, max) if value.parse().is_ok_and(|number: i64| (min..=max).contains(&number)) => Ok(()),
+        Values::Number(min, max) => Err(failed(format!("value {value:?} of {name} is not in range({min}, {max})"))),
+        Values::Text => Ok(()),
     }
 }
 

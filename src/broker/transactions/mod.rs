@@ -121,6 +121,12 @@ impl Written {
         if let Step::Commit { topic, .. } = &self.step { Some(topic) } else { None }
     }
 
+    /// Whether it only moves a half message to the end of the log.
+    #[must_use]
+    pub fn copies_forward(&self) -> bool {
+        self.to.is_none() && matches!(self.step, Step::Copy { asks: false, .. })
+    }
+
     /// Whether a transaction is given up.
     #[must_use]
     pub fn gives_up(&self) -> bool {

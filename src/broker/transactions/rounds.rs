@@ -18,11 +18,15 @@ use crate::store::{Appended, NewMessage};
 const STEP_MAX: usize = 64;
 /// Between two steps: a Java producer drops checks when 2,000 wait.
 const STEP_MILLIS: i64 = 10;
+/// Between two rounds for retention, should the first have left something.
+const RESCUE_MILLIS: i64 = 1_000;
 
 #[derive(Default)]
 pub(super) struct Rounds {
     /// When the next round begins.
     next: Moment,
+    /// No round for retention begins before.
+    next_rescue: Moment,
     running: Option<Round>,
     /// Reads and escapes that are under way.
     awaited: usize,
@@ -37,6 +41,8 @@ struct Round {
     /// The last one that it has looked at.
     after: Option<QueueOffset>,
     next_step: Moment,
+    /// It only copies what retention is about to take.
+    is_rescue: bool,
 }
 
 impl Rounds {
@@ -54,8 +60,9 @@ impl Rounds {
     }
 
     fn finish(&mut self, turn: &Turn) {
-        self.running = None;
-        self.next = turn.time.steady.plus(turn.config.transactions.check_interval_millis);
+        if self.running.take().is_some_and(|round| !round.is_rescue) {
+            self.next = turn.time.steady.plus(turn.config.transactions.check_interval_millis);
+        }
     }
 }
 
@@ -67,13 +74,21 @@ impl Transactions {
         let now = turn.time.steady;
         // The interval may have been shortened.
         self.rounds.next = self.rounds.next.min(now.plus(turn.config.transactions.check_interval_millis));
+        self.begin_rescue(turn);
         if self.rounds.next_deadline().is_none_or(|due| now < due) {
             return;
         }
-        let round =
-            *self.rounds.running.get_or_insert(Round { end: turn.view.dispatched(), after: None, next_step: now });
-        let due =
-            self.table.after(round.after).take_while(|half| half.physical < round.end).filter(|half| half.due <= now);
+        let round = *self.rounds.running.get_or_insert(Round {
+            end: turn.view.dispatched(),
+            after: None,
+            next_step: now,
+            is_rescue: false,
+        });
+        let due = self
+            .table
+            .after(round.after)
+            .take_while(|half| half.physical < round.end)
+            .filter(|half| round.is_rescue || half.due <= now);
         // A commit may lie before where the log was read, if Java copied the half message after it; at a slave also behind.
         let places: Vec<_> = due
             .take(STEP_MAX)
@@ -87,6 +102,18 @@ impl Transactions {
         }
         self.rounds.awaited += 1;
         actions.push(self.read(Wanted::Due(places)));
+    }
+
+    fn begin_rescue(&mut self, turn: &Turn) {
+        let (rounds, now) = (&mut self.rounds, turn.time.steady);
+        if let Some(end) = turn.view.expiring()
+            && rounds.running.is_none()
+            && rounds.next_rescue <= now
+            && self.table.after(None).next().is_some_and(|oldest| oldest.physical < end)
+        {
+            rounds.next_rescue = now.plus(RESCUE_MILLIS);
+            rounds.running = Some(Round { end, after: None, next_step: now, is_rescue: true });
+        }
     }
 
     pub(super) fn due_read(&mut self, turn: &Turn, halves: Result<DueHalves, String>, actions: &mut Vec<Action>) {
@@ -122,7 +149,7 @@ impl Transactions {
             return self.write(turn, None, Written::of_broker(ends, Step::Mark), actions);
         };
         let checks: i32 = forms::property(&message, key::TRANSACTION_CHECK_TIMES).parse().unwrap_or(0);
-        let asks = !is_immune(turn, &message);
+        let asks = !self.rounds.running.is_some_and(|round| round.is_rescue) && !is_immune(turn, &message);
         if asks && checks >= turn.config.transactions.checks_max {
             let [topic, id, group] =
                 [key::REAL_TOPIC, key::UNIQ_KEY, key::PRODUCER_GROUP].map(|name| forms::property(&message, name));

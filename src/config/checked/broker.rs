@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::controller_mode::ControllerMode;
 use super::dledger::{Dledger, Peer};
 use super::group::Group;
+use super::lite::Lite;
 use super::pop::Pop;
 use super::replication::Replication;
 use super::store::StoreOptions;
@@ -42,6 +43,8 @@ pub struct Broker {
     pub transactions: Transactions,
     /// How consumers pop.
     pub pop: Pop,
+    /// Limits and times of lite topics.
+    pub lite: Lite,
     /// How requests are admitted and answered.
     pub requests: Requests,
     /// `messageDelayLevel`.
@@ -146,6 +149,7 @@ impl Broker {
             topics: Topics::from_values(&values),
             transactions: Transactions::from_values(&values),
             pop: Pop::from_values(&values),
+            lite: Lite::from_values(&values),
             requests: Requests::from_values(&values),
             timers: super::Timers::from_values(&values),
             delay_levels: values.delay_levels("messageDelayLevel"),

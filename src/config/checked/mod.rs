@@ -7,6 +7,7 @@ mod container;
 mod controller_mode;
 mod dledger;
 mod group;
+mod lite;
 mod pop;
 mod replication;
 mod store;
@@ -25,6 +26,7 @@ pub use container::{Container, ContainerLimits, ContainerPorts, Controller, Http
 pub use controller_mode::ControllerMode;
 pub use dledger::{Dledger, Peer, member};
 pub use group::Group;
+pub use lite::Lite;
 pub use pop::Pop;
 pub use replication::Replication;
 pub use store::{Flush, FlushDiskType, KeyIndex, Retention, StoreOptions, Transfer};

@@ -7,6 +7,8 @@ mod controller_mode;
 mod dledger;
 mod group;
 mod java;
+mod left_out;
+mod lite;
 mod pop;
 mod proxy;
 mod replication;
@@ -66,6 +68,8 @@ impl Section {
                 replication::KEYS,
                 transactions::KEYS,
                 pop::KEYS,
+                lite::KEYS,
+                left_out::KEYS,
                 group::KEYS,
                 dledger::KEYS,
                 controller_mode::KEYS,

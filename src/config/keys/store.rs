@@ -137,7 +137,7 @@ pub(super) const KEYS: &[Key] = &[
         "enableLmq",
         Kind::Bool,
         "false",
-        "Keep consumer offsets in lmqConsumerOffset.json, as Java does with light message queues; the queues themselves are not served.",
+        "Keep consumer offsets in lmqConsumerOffset.json, as Java does with light message queues. Lite topics work without it.",
     ),
     Key::new("messageIndexEnable", Kind::Bool, "true", "Keep the index by message key."),
     Key::idle(

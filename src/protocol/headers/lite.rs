@@ -50,3 +50,19 @@ header! {
         client_id: &'a str => "clientId",
     }
 }
+
+header! {
+    /// What mqadmin asks about (200074 to 200079); each code has the fields that it needs.
+    LiteInfoRequest<'a> = "GetLiteClientInfoRequestHeader and its like" {
+        /// The topic that has lite topics.
+        topic: &'a str => "parentTopic" | "topic" or "",
+        /// One of them.
+        lite_topic: &'a str => "liteTopic" or "",
+        /// Consumer group.
+        group: &'a str => "group" or "",
+        /// One of its clients.
+        client_id: &'a str => "clientId" or "",
+        /// Entries of a list at most.
+        max_count: i32 => "maxCount" | "topK" or 1000,
+    }
+}

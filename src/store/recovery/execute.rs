@@ -300,9 +300,11 @@ impl Recovery<'_> {
         numbering: Numbering,
     ) -> Result<Result<(), Gap>, Error> {
         match dispatch::dispatch(&self.shared, record, numbering, None) {
-            Ok(Dispatched::Readable(enqueued)) => {
-                self.tail_units = self.tail_units.saturating_add_signed(enqueued.grown);
-                self.shortened.extend(enqueued.restarted);
+            Ok(Dispatched::Readable(mut enqueued)) => {
+                for enqueued in enqueued.lite.take().map(|lite| *lite).into_iter().chain([enqueued]) {
+                    self.tail_units = self.tail_units.saturating_add_signed(enqueued.grown);
+                    self.shortened.extend(enqueued.restarted);
+                }
             }
             Ok(Dispatched::Hidden) => {}
             Err(gap) => return Ok(Err(gap)),

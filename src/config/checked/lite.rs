@@ -1,0 +1,38 @@
+//! Limits and times of lite topics (Java: `BrokerConfig`, `MessageStoreConfig`).
+
+use crate::config::values::Values;
+
+/// Lite topics of a broker, whatever its quota.
+const TOPICS_MAX: usize = 1_000_000;
+
+/// Lite topics.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Lite {
+    /// `maxLmqConsumeQueueNum` with `enableLmqQuota`.
+    pub topics_max: usize,
+    /// `maxLiteSubscriptionCount`.
+    pub subscriptions_max: usize,
+    /// `liteSubscriptionCheckTimeoutMills`.
+    pub silence_millis: i64,
+    /// `liteTtlCheckInterval`.
+    pub sweep_millis: i64,
+    /// `minLiteTTl`.
+    pub life_millis_min: i64,
+}
+
+impl Lite {
+    pub(super) fn from_values(values: &Values) -> Lite {
+        let millis = |key| i64::try_from(values.duration(key).as_millis()).unwrap_or(i64::MAX);
+        Lite {
+            topics_max: match values.bool("enableLmqQuota") {
+                true => TOPICS_MAX.min(values.number("maxLmqConsumeQueueNum")),
+                false => TOPICS_MAX,
+            },
+            subscriptions_max: values.number("maxLiteSubscriptionCount"),
+            silence_millis: millis("liteSubscriptionCheckTimeoutMills"),
+            sweep_millis: millis("liteTtlCheckInterval"),
+            life_millis_min: millis("minLiteTTl"),
+        }
+    }
+}

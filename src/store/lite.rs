@@ -1,0 +1,101 @@
+//! A message of a lite topic stands in two queues: one of its topic, and that of the lite topic (Java: `LmqDispatch`).
+//!
+//! Two properties of its record name the second queue and its number there, so recovery and followers make the same queue of the log. They
+//! count only under the parent topic: a copy that waits for its time or its commit is numbered when it arrives there.
+
+use std::sync::{Arc, PoisonError};
+
+use super::append::{Append, NewMessage};
+use super::consume_queue::Queue;
+use super::shared::Shared;
+use super::view::View;
+use crate::ordered::OrderedMap;
+use crate::protocol::ids::{QueueId, QueueOffset};
+use crate::protocol::lite;
+use crate::protocol::properties::{self, key};
+use crate::protocol::record::RecordView;
+
+/// The only queue of a lite topic.
+pub const LITE_QUEUE: QueueId = QueueId(0);
+
+/// With so many topics of all kinds no further lite queue is made, whatever a client has written into its properties.
+const TOPICS_MAX: usize = 2_000_000;
+/// A greater number is damaged, and would have no place in a file.
+const NUMBER_MAX: i64 = 1 << 48;
+
+/// The second queue that properties name.
+fn named<'p>(topic: &str, properties: &'p [u8]) -> Option<&'p str> {
+    // All that an ordinary message pays.
+    if !properties.contains(&b'$') {
+        return None;
+    }
+    let queue = properties::get_stored(properties, key::INNER_MULTI_DISPATCH)?;
+    (lite::split(queue)?.0 == topic).then_some(queue)
+}
+
+/// The same with the number.
+fn place<'p>(topic: &str, properties: &'p [u8]) -> Option<(&'p str, QueueOffset)> {
+    let queue = named(topic, properties)?;
+    let number = properties::get_stored(properties, key::INNER_MULTI_QUEUE_OFFSET)?.parse().ok()?;
+    (0..NUMBER_MAX).contains(&number).then_some((queue, QueueOffset(number)))
+}
+
+/// The append with the numbers that its messages get if it is the next one written; none when it has no such message.
+pub(super) fn numbered(shared: &Shared, append: &Append) -> Option<Append> {
+    append.messages.iter().find_map(|message| named(&message.topic, &message.properties))?;
+    let (mut numbered, mut taken) = (append.clone(), OrderedMap::<&str, i64>::new());
+    for (given, message) in append.messages.iter().zip(&mut numbered.messages) {
+        let Some(name) = named(&given.topic, &given.properties) else { continue };
+        let mut text = String::from_utf8_lossy(&given.properties).into_owned();
+        properties::remove(&mut text, key::INNER_MULTI_QUEUE_OFFSET);
+        let next = shared.queues.get(name, LITE_QUEUE).map(|queue| queue.assigned());
+        if let Some(next) = next.or_else(|| (topics(shared) < TOPICS_MAX).then_some(QueueOffset(0))) {
+            let before = taken.entry(name).or_default();
+            properties::append(&mut text, key::INNER_MULTI_QUEUE_OFFSET, &(next + *before).to_string());
+            *before += 1;
+        }
+        message.properties = text.into();
+    }
+    Some(numbered)
+}
+
+/// The second queue of a message that is [`numbered`].
+pub(super) fn queue_for(shared: &Shared, message: &NewMessage) -> Option<Arc<Queue>> {
+    place(&message.topic, &message.properties).map(|(name, _)| queue(shared, name))
+}
+
+/// The name of the second queue of a record, and its number there.
+pub(super) fn place_of<'r>(record: &RecordView<'r>) -> Option<(&'r str, QueueOffset)> {
+    place(record.topic, record.properties)
+}
+
+pub(super) fn queue(shared: &Shared, name: &str) -> Arc<Queue> {
+    shared.queues.get_or_create(name, LITE_QUEUE, || name.into())
+}
+
+fn topics(shared: &Shared) -> usize {
+    shared.queues.table.read().unwrap_or_else(PoisonError::into_inner).len()
+}
+
+impl View {
+    /// The queues of the lite topics of one parent or of all, by name.
+    #[must_use]
+    pub fn lite_queues(&self, parent: Option<&str>) -> Vec<Arc<str>> {
+        self.shared.queues.lite(parent)
+    }
+
+    /// Whether there are fewer such queues than `limit`, or this one is among them.
+    #[must_use]
+    pub fn has_room_for_lite(&self, queue: &str, limit: usize) -> bool {
+        let table = self.shared.queues.table.read().unwrap_or_else(PoisonError::into_inner);
+        table.len() < limit
+            || table.contains_key(queue)
+            || table.keys().filter_map(|name| lite::split(name)).count() < limit
+    }
+
+    /// Where such a queue ends with the messages that are written and cannot be read yet.
+    #[must_use]
+    pub fn lite_assigned(&self, queue: &str) -> Option<QueueOffset> {
+        self.shared.queues.get(queue, LITE_QUEUE).map(|queue| queue.assigned())
+    }
+}
