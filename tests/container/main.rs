@@ -21,6 +21,7 @@ mod group;
 mod metrics;
 mod operators;
 mod pages;
+mod proxy;
 mod quiet;
 mod ready;
 mod requests;

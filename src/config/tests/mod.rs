@@ -3,6 +3,7 @@
 mod confs;
 mod dledger;
 mod loading;
+mod proxy;
 mod table;
 mod updates;
 

@@ -1,0 +1,31 @@
+//! `cargo +nightly fuzz run grpc`: any bytes give the same messages however they are cut, and receipts and ids are read as they are written.
+#![no_main]
+
+use bytes::Bytes;
+use libfuzzer_sys::fuzz_target;
+use mqcontainer::proxy::grpc::frames::{self, FrameError, Frames};
+use mqcontainer::proxy::{Receipt, TransactionId};
+
+fn messages(bytes: &[u8], piece: usize) -> Result<Vec<Bytes>, FrameError> {
+    let (mut frames, mut messages) = (Frames::default(), Vec::new());
+    for piece in bytes.chunks(piece) {
+        frames.push(Bytes::copy_from_slice(piece));
+        while let Some(message) = frames.pop(1 << 10)? {
+            messages.push(message);
+        }
+    }
+    Ok(messages)
+}
+
+fuzz_target!(|bytes: &[u8]| {
+    assert_eq!(messages(bytes, 3), messages(bytes, usize::MAX));
+    assert!(frames::fields(bytes, 1).map(<[u8]>::len).sum::<usize>() <= bytes.len());
+    let Ok(text) = std::str::from_utf8(bytes) else { return };
+    assert!(frames::timeout(text).is_none() || text.is_ascii());
+    if let Ok(receipt) = Receipt::parse(text) {
+        assert_eq!(Receipt::parse(&receipt.to_string()).ok(), Some(receipt));
+    }
+    if let Ok(id) = TransactionId::parse(text) {
+        assert_eq!(TransactionId::parse(&id.to_string()).ok(), Some(id));
+    }
+});

@@ -1,0 +1,309 @@
+//! A gRPC client of RocketMQ on bare HTTP/2.
+
+use std::net::SocketAddr;
+
+use bytes::Bytes;
+use h2::client::{ResponseFuture, SendRequest};
+use mqcontainer::Container;
+use mqcontainer::env::{Clock, SystemClock};
+use mqcontainer::protocol::ids::Millis;
+use mqcontainer::proxy::api::{receive_message_response::Content, telemetry_command::Command, *};
+use mqcontainer::proxy::grpc::frames::{Frames, framed};
+use tokio::net::TcpStream;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+use super::{GROUP, TOPIC};
+use crate::support::DEADLINE;
+
+/// An invisible time that no test outlasts.
+pub const HOUR: i64 = 3_600_000;
+
+/// One connection, which breaks when this is dropped.
+pub struct Client {
+    pub address: SocketAddr,
+    /// The header `grpc-timeout`.
+    pub deadline: &'static str,
+    pub connection: JoinHandle<Result<(), h2::Error>>,
+    id: String,
+    requests: SendRequest<Bytes>,
+}
+
+/// One call, which is cancelled when this is dropped.
+pub struct Call {
+    out: h2::SendStream<Bytes>,
+    head: ResponseFuture,
+    response: Option<http::Response<h2::RecvStream>>,
+    frames: Frames,
+}
+
+impl Client {
+    pub async fn connect(proxy: &Container, id: &str) -> Client {
+        let address = proxy.addresses().grpc.unwrap();
+        let stream = TcpStream::connect(address).await.unwrap();
+        stream.set_nodelay(true).unwrap();
+        let handshake = h2::client::Builder::new().initial_connection_window_size(1 << 24).handshake(stream);
+        let (requests, connection) = handshake.await.unwrap();
+        Client { address, deadline: "60S", connection: tokio::spawn(connection), id: id.to_owned(), requests }
+    }
+
+    /// A method of RocketMQ by its name, any other by its path.
+    pub async fn open(&self, method: &str) -> Call {
+        let service = if method.contains('/') { "" } else { "apache.rocketmq.v2.MessagingService/" };
+        let head = http::Request::post(format!("http://{}/{service}{method}", self.address))
+            .header("content-type", "application/grpc")
+            .header("grpc-timeout", self.deadline)
+            .header("x-mq-client-id", &self.id);
+        let mut requests = timeout(DEADLINE, self.requests.clone().ready()).await.unwrap().unwrap();
+        let (head, out) = requests.send_request(head.body(()).unwrap(), false).unwrap();
+        Call { out, head, response: None, frames: Frames::default() }
+    }
+
+    pub async fn start(&self, method: &str, request: &impl prost::Message) -> Call {
+        let mut call = self.open(method).await;
+        call.write(framed(request), true);
+        call
+    }
+
+    pub async fn call<R: prost::Message + Default>(&self, method: &str, request: &impl prost::Message) -> R {
+        let mut call = self.start(method, request).await;
+        let response = call.next().await;
+        assert_eq!(call.status().await, "0", "{method}");
+        response.unwrap()
+    }
+
+    /// Every unary response has its status in the same field.
+    pub async fn code(&self, method: &str, request: &impl prost::Message) -> Code {
+        self.call::<HeartbeatResponse>(method, request).await.status.unwrap().code()
+    }
+
+    pub async fn send(&self, message: Message) -> SendResultEntry {
+        let mut response: SendMessageResponse =
+            self.call("SendMessage", &SendMessageRequest { messages: vec![message] }).await;
+        assert_eq!(response.status, Some(Code::Ok.into()));
+        response.entries.remove(0)
+    }
+
+    pub async fn receive(&self, request: &ReceiveMessageRequest) -> (Code, Vec<Message>) {
+        self.start("ReceiveMessage", request).await.received().await
+    }
+
+    /// Polls until a message comes.
+    pub async fn next(&self, request: &ReceiveMessageRequest) -> Message {
+        let polling = async {
+            loop {
+                match self.receive(request).await {
+                    (Code::Ok, mut messages) => return messages.remove(0),
+                    (code, _) => assert_eq!(code, Code::MessageNotFound),
+                }
+            }
+        };
+        timeout(DEADLINE, polling).await.unwrap()
+    }
+
+    /// Whether no message comes for so long.
+    pub async fn finds_nothing(&self, millis: i64) -> bool {
+        let request = ReceiveMessageRequest { long_polling_timeout: Some(Duration::of_millis(millis)), ..simple(HOUR) };
+        self.receive(&request).await.0 == Code::MessageNotFound
+    }
+
+    pub async fn ack(&self, message: &Message) -> Code {
+        let mut request = ack(&[system(message).receipt_handle()]);
+        request.entries[0].lite_topic.clone_from(&system(message).lite_topic);
+        self.code("AckMessage", &request).await
+    }
+
+    /// Opens the telemetry, and returns it with the settings that come back.
+    pub async fn introduce(&self, settings: Settings) -> (Call, Option<Settings>) {
+        let mut telemetry = self.open("Telemetry").await;
+        telemetry.say(Command::Settings(settings));
+        let settings = telemetry.told().await.map(|told| match told {
+            Command::Settings(settings) => settings,
+            other => panic!("{other:?}"),
+        });
+        (telemetry, settings)
+    }
+}
+
+impl Drop for Client {
+    fn drop(&mut self) {
+        self.connection.abort();
+    }
+}
+
+impl Call {
+    /// Whether it arrives shows in the response.
+    pub fn write(&mut self, bytes: Vec<u8>, is_last: bool) {
+        drop(self.out.send_data(bytes.into(), is_last));
+    }
+
+    pub fn say(&mut self, command: Command) {
+        self.write(framed(&TelemetryCommand { status: Some(Code::Ok.into()), command: Some(command) }), false);
+    }
+
+    pub async fn told(&mut self) -> Option<Command> {
+        let told: TelemetryCommand = self.next().await?;
+        assert_eq!(told.status, Some(Code::Ok.into()));
+        told.command
+    }
+
+    pub async fn next<R: prost::Message + Default>(&mut self) -> Option<R> {
+        loop {
+            if let Some(message) = self.frames.pop(usize::MAX).unwrap() {
+                return Some(R::decode(message).unwrap());
+            }
+            let body = self.response().await.body_mut();
+            let piece = timeout(DEADLINE, body.data()).await.unwrap()?.unwrap();
+            body.flow_control().release_capacity(piece.len()).unwrap();
+            self.frames.push(piece);
+        }
+    }
+
+    /// gRPC's own, when all responses are read.
+    pub async fn status(&mut self) -> String {
+        let response = self.response().await;
+        let status = match response.headers().get("grpc-status") {
+            Some(status) => status.clone(),
+            None => timeout(DEADLINE, response.body_mut().trailers()).await.unwrap().unwrap().unwrap()["grpc-status"]
+                .clone(),
+        };
+        status.to_str().unwrap().to_owned()
+    }
+
+    /// The responses to ReceiveMessage, which must come in their order.
+    pub async fn received(&mut self) -> (Code, Vec<Message>) {
+        let (mut code, mut messages) = (None, Vec::new());
+        loop {
+            match (self.next::<ReceiveMessageResponse>().await.unwrap().content.unwrap(), code) {
+                (Content::Status(status), None) => code = Some(status.code()),
+                (Content::Message(message), Some(Code::Ok)) => messages.push(message),
+                (Content::DeliveryTimestamp(_), Some(_)) => break,
+                other => panic!("{other:?}"),
+            }
+        }
+        assert_eq!(self.status().await, "0");
+        (code.unwrap(), messages)
+    }
+
+    async fn response(&mut self) -> &mut http::Response<h2::RecvStream> {
+        if self.response.is_none() {
+            self.response = Some(timeout(DEADLINE, &mut self.head).await.unwrap().unwrap());
+        }
+        self.response.as_mut().unwrap()
+    }
+}
+
+pub fn now() -> Millis {
+    Millis(SystemClock::new().now_millis())
+}
+
+/// A message whose id is its body.
+pub fn message(body: &str) -> Message {
+    message_with(body, |_| ())
+}
+
+pub fn message_with(body: &str, change: impl FnOnce(&mut SystemProperties)) -> Message {
+    let mut system = SystemProperties { message_id: body.to_owned(), ..SystemProperties::default() };
+    change(&mut system);
+    Message {
+        topic: Some(TOPIC.into()),
+        system_properties: Some(system),
+        body: body.to_owned().into(),
+        ..Message::default()
+    }
+}
+
+pub fn system(message: &Message) -> &SystemProperties {
+    message.system_properties.as_ref().unwrap()
+}
+
+/// A simple consumer's poll for one message.
+pub fn simple(invisible_millis: i64) -> ReceiveMessageRequest {
+    ReceiveMessageRequest {
+        auto_renew: false,
+        invisible_duration: Some(Duration::of_millis(invisible_millis)),
+        ..push()
+    }
+}
+
+/// A push consumer's.
+pub fn push() -> ReceiveMessageRequest {
+    ReceiveMessageRequest {
+        group: Some(GROUP.into()),
+        message_queue: Some(MessageQueue { topic: Some(TOPIC.into()), ..MessageQueue::default() }),
+        batch_size: 1,
+        auto_renew: true,
+        ..ReceiveMessageRequest::default()
+    }
+}
+
+pub fn filtered(kind: FilterType, expression: &str) -> ReceiveMessageRequest {
+    let filter = FilterExpression { r#type: kind.into(), expression: expression.to_owned() };
+    ReceiveMessageRequest { filter_expression: Some(filter), ..simple(HOUR) }
+}
+
+pub fn ack(receipts: &[&str]) -> AckMessageRequest {
+    let entry =
+        |receipt: &&str| AckMessageEntry { receipt_handle: (*receipt).to_owned(), ..AckMessageEntry::default() };
+    AckMessageRequest {
+        group: Some(GROUP.into()),
+        topic: Some(TOPIC.into()),
+        entries: receipts.iter().map(entry).collect(),
+    }
+}
+
+pub fn change(receipt: &str, millis: i64) -> ChangeInvisibleDurationRequest {
+    ChangeInvisibleDurationRequest {
+        group: Some(GROUP.into()),
+        topic: Some(TOPIC.into()),
+        receipt_handle: receipt.to_owned(),
+        invisible_duration: Some(Duration::of_millis(millis)),
+        ..Default::default()
+    }
+}
+
+pub fn dead_letter(receipt: &str) -> ForwardMessageToDeadLetterQueueRequest {
+    ForwardMessageToDeadLetterQueueRequest {
+        group: Some(GROUP.into()),
+        topic: Some(TOPIC.into()),
+        receipt_handle: receipt.to_owned(),
+        ..Default::default()
+    }
+}
+
+pub fn end(message_id: &str, transaction_id: &str, resolution: TransactionResolution) -> EndTransactionRequest {
+    EndTransactionRequest {
+        topic: Some(TOPIC.into()),
+        message_id: message_id.to_owned(),
+        transaction_id: transaction_id.to_owned(),
+        resolution: resolution.into(),
+        ..Default::default()
+    }
+}
+
+pub fn route_of(topic: &str) -> QueryRouteRequest {
+    QueryRouteRequest { topic: Some(topic.into()), endpoints: None }
+}
+
+pub fn heartbeat() -> HeartbeatRequest {
+    HeartbeatRequest { group: Some(GROUP.into()), client_type: ClientType::PushConsumer.into() }
+}
+
+pub fn producer() -> Settings {
+    let publishing = Publishing { topics: vec![TOPIC.into()], ..Publishing::default() };
+    Settings {
+        client_type: Some(ClientType::Producer.into()),
+        pub_sub: Some(settings::PubSub::Publishing(publishing)),
+        ..Settings::default()
+    }
+}
+
+pub fn consumer(kind: ClientType) -> Settings {
+    let subscriptions = vec![SubscriptionEntry { topic: Some(TOPIC.into()), expression: None }];
+    let subscription = Subscription { group: Some(GROUP.into()), subscriptions, ..Subscription::default() };
+    Settings {
+        client_type: Some(kind.into()),
+        pub_sub: Some(settings::PubSub::Subscription(subscription)),
+        ..Settings::default()
+    }
+}

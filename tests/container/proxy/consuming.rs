@@ -1,0 +1,121 @@
+//! Messages on their way out: filters, retries, order, dead letters.
+
+use mqcontainer::proxy::api::*;
+
+use super::client::*;
+use super::*;
+use crate::support::send_command;
+
+#[tokio::test]
+async fn a_message_arrives_as_it_was_sent_without_a_socket_to_its_broker() {
+    let cluster = Cluster::with_topic("NORMAL", "").await;
+    let series = [mqcontainer::observe::catalogue::PORT_BYTES_IN.name, "\"b0\""];
+    let read_by_broker = || cluster.metric(&series);
+    let (client, before) = (cluster.client("c").await, read_by_broker().await);
+    let mut sent = message_with("a", |system| {
+        (system.tag, system.keys) = (Some("paid".into()), vec!["k1".into(), "k2".into()]);
+        (system.born_host, system.born_timestamp) = ("shop".into(), Some(now().into()));
+    });
+    sent.user_properties.insert("城市".into(), "杭州".into());
+    client.send(sent.clone()).await;
+    let got = client.next(&simple(HOUR)).await;
+    let expected = SystemProperties {
+        body_digest: Some(Digest {
+            r#type: DigestType::Md5.into(),
+            checksum: "0CC175B9C0F1B6A831C399E269772661".into(),
+        }),
+        body_encoding: Encoding::Identity.into(),
+        message_type: MessageType::Normal.into(),
+        queue_offset: Some(0),
+        delivery_attempt: Some(1),
+        invisible_duration: Some(Duration::of_millis(HOUR)),
+        store_host: cluster.brokers[0].clone(),
+        store_timestamp: system(&got).store_timestamp,
+        receipt_handle: system(&got).receipt_handle.clone(),
+        ..system(&sent).clone()
+    };
+    assert_eq!(got, Message { system_properties: Some(expected), ..sent });
+    let acks: AckMessageResponse = client.call("AckMessage", &ack(&[system(&got).receipt_handle(), "wrong"])).await;
+    let codes: Vec<Code> =
+        acks.entries.iter().flat_map(|entry| &entry.status).chain(&acks.status).map(Status::code).collect();
+    assert_eq!(codes, [Code::Ok, Code::InvalidReceiptHandle, Code::MultipleResults]);
+    assert!(before > 0.0 && read_by_broker().await == before);
+}
+
+#[tokio::test]
+async fn what_a_remoting_producer_has_deflated_arrives_in_clear() {
+    let cluster = Cluster::with_topic("NORMAL", "").await;
+    let mut zlib = flate2::write::ZlibEncoder::new(Vec::new(), flate2::Compression::default());
+    std::io::Write::write_all(&mut zlib, b"a long body").unwrap();
+    let mut command = send_command(TOPIC, None, zlib.finish().unwrap().into());
+    command.ext.set("f", 0x301);
+    cluster.tell_all(command).await;
+    let got = cluster.client("c").await.next(&push()).await;
+    assert_eq!((system(&got).body_encoding(), &got.body[..]), (Encoding::Identity, &b"a long body"[..]));
+}
+
+#[tokio::test]
+async fn filters_are_exact() {
+    let cluster = Cluster::start(1, "enablePropertyFilter = true", "").await;
+    cluster.topic(TOPIC, "NORMAL", 1, 6).await;
+    let client = cluster.client("c").await;
+    // Aa and BB have one hash.
+    for (size, tag) in ["x", "Aa", "BB", "small", "large"].into_iter().enumerate() {
+        let user_properties = [("size".to_owned(), size.to_string())].into();
+        client.send(Message { user_properties, ..message_with(tag, |system| system.tag = Some(tag.into())) }).await;
+    }
+    assert_eq!(client.next(&filtered(FilterType::Tag, "BB || y")).await.body, "BB");
+    let by_size = ReceiveMessageRequest { group: Some("shipping".into()), ..filtered(FilterType::Sql, "size > 3") };
+    assert_eq!(client.next(&by_size).await.body, "large");
+}
+
+async fn dead_letters(cluster: &Cluster) -> Vec<String> {
+    let topic = format!("%DLQ%{GROUP}");
+    cluster.routed(&topic).await;
+    cluster.admin.pull_all(&cluster.brokers[0], &topic, 1).await.unwrap()
+}
+
+#[tokio::test]
+async fn a_message_that_keeps_failing_becomes_a_dead_letter() {
+    let cluster = Cluster::with_topic("NORMAL", "").await;
+    cluster.group(serde_json::json!({ "retryMaxTimes": 1 })).await;
+    let client = cluster.client("c").await;
+    client.send(message("poison")).await;
+    for attempt in [1, 2] {
+        let got = client.next(&push()).await;
+        assert_eq!((system(&got).delivery_attempt(), &got.topic), (attempt, &Some(TOPIC.into())));
+        assert_eq!(client.code("ChangeInvisibleDuration", &change(system(&got).receipt_handle(), 0)).await, Code::Ok);
+    }
+    assert_eq!(client.receive(&push()).await.0, Code::MessageNotFound);
+    assert_eq!(dead_letters(&cluster).await, ["poison"]);
+}
+
+#[tokio::test]
+async fn an_ordered_group_gets_the_next_message_when_it_is_done_with_the_last() {
+    let cluster = Cluster::with_topic("FIFO", "").await;
+    cluster.group(serde_json::json!({ "consumeMessageOrderly": true })).await;
+    let client = cluster.client("c").await;
+    for body in ["first", "second", "third"] {
+        client.send(message_with(body, |system| system.message_group = Some("g".into()))).await;
+    }
+    let attempt = ReceiveMessageRequest { attempt_id: Some("lost on its way".into()), ..push() };
+    assert_eq!(client.next(&attempt).await.body, "first");
+    assert!(client.finds_nothing(100).await);
+    let again = client.next(&attempt).await;
+    assert_eq!((&again.body[..], client.ack(&again).await), (&b"first"[..], Code::Ok));
+    let second = client.next(&push()).await;
+    assert_eq!(
+        client.code("ForwardMessageToDeadLetterQueue", &dead_letter(system(&second).receipt_handle())).await,
+        Code::Ok
+    );
+    assert_eq!(client.next(&push()).await.body, "third");
+    assert_eq!(dead_letters(&cluster).await, ["second"]);
+}
+
+#[tokio::test]
+async fn a_poll_ends_by_its_deadline() {
+    let cluster = Cluster::with_topic("NORMAL", "grpcClientConsumerMaxLongPollingTimeoutMillis = \"1h\"").await;
+    let mut client = cluster.client("c").await;
+    client.deadline = "600m";
+    assert!(client.finds_nothing(HOUR).await);
+}

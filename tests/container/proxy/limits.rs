@@ -1,0 +1,85 @@
+//! What one client can take, and what that leaves to the others.
+
+use mqcontainer::proxy::api::*;
+
+use super::client::*;
+use super::*;
+
+const POLLS: &str = "mqcontainer_proxy_long_polls";
+const HELD: &str = "mqcontainer_proxy_held_bytes";
+
+#[tokio::test]
+async fn polls_are_bounded_and_acks_pass_them() {
+    let cluster = Cluster::with_topic("NORMAL", "grpcMaxConcurrentCallsPerConnection = 4\nlimits.long_polls = 3\ngrpcClientConsumerMaxLongPollingTimeoutMillis = \"1h\"").await;
+    let (mut greedy, other) = (cluster.client("greedy").await, cluster.client("other").await);
+    greedy.deadline = "1H";
+    greedy.send(message("m")).await;
+    let got = greedy.next(&push()).await;
+    let mut waiting = Vec::new();
+    for (client, polls) in [(&greedy, 2), (&other, 3)] {
+        while waiting.len() < polls {
+            waiting.push(client.start("ReceiveMessage", &push()).await);
+        }
+        cluster.until_metric(POLLS, polls as f64).await;
+        assert_eq!(client.receive(&push()).await.0, Code::TooManyRequests);
+    }
+    assert_eq!(greedy.ack(&got).await, Code::Ok);
+    drop((greedy, other));
+    cluster.until_metric(POLLS, 0.0).await;
+}
+
+#[tokio::test]
+async fn sessions_are_bounded() {
+    let cluster = Cluster::with_topic("NORMAL", "limits.sessions = 1").await;
+    let (first, second) = (cluster.client("first").await, cluster.client("second").await);
+    assert_eq!(first.code("Heartbeat", &heartbeat()).await, Code::Ok);
+    assert_eq!(second.code("Heartbeat", &heartbeat()).await, Code::TooManyRequests);
+    assert_eq!(second.open("Telemetry").await.status().await, "8");
+    assert_eq!(first.code("NotifyClientTermination", &NotifyClientTerminationRequest::default()).await, Code::Ok);
+    assert_eq!(second.code("Heartbeat", &heartbeat()).await, Code::Ok);
+}
+
+fn large(id: &str) -> Message {
+    Message { body: vec![7; 400_000].into(), ..message(id) }
+}
+
+#[tokio::test]
+async fn a_client_that_does_not_read_holds_up_nobody_and_keeps_nothing() {
+    let cluster = Cluster::with_topic("NORMAL", "limits.response_bytes = \"1MiB\"").await;
+    let (stuck, other) = (cluster.client("stuck").await, cluster.client("other").await);
+    other.send(large("unread")).await;
+    let _unread = stuck.start("ReceiveMessage", &simple(HOUR)).await;
+    until("a response waits", || async { cluster.metric(&[HELD, "response"]).await > 0.0 }).await;
+    other.send(large("no-room")).await;
+    assert_eq!(stuck.receive(&simple(HOUR)).await.0, Code::TooManyRequests);
+    assert_eq!(system(&other.next(&simple(HOUR)).await).message_id, "no-room");
+    drop(stuck);
+    assert_eq!(system(&other.next(&simple(HOUR)).await).message_id, "unread");
+    cluster.until_metric(HELD, 0.0).await;
+}
+
+#[tokio::test]
+async fn requests_that_do_not_end_take_only_their_connections_share() {
+    let cluster = Cluster::with_topic("NORMAL", "limits.request_bytes = \"1MiB\"").await;
+    let (stuck, request) = (cluster.client("stuck").await, SendMessageRequest { messages: vec![large("m")] });
+    let mut endless = stuck.open("SendMessage").await;
+    endless.write(mqcontainer::proxy::grpc::frames::framed(&request)[..200_000].to_vec(), false);
+    cluster.until_metric(HELD, 200_000.0).await;
+    assert_eq!(stuck.start("SendMessage", &request).await.status().await, "8");
+    stuck.send(message("small")).await;
+    cluster.client("other").await.send(large("m")).await;
+    drop(stuck);
+    cluster.until_metric(HELD, 0.0).await;
+}
+
+#[tokio::test]
+async fn an_idle_connection_is_closed_unless_it_has_a_stream() {
+    let cluster = Cluster::with_topic("NORMAL", "grpcClientIdleTimeMills = 1000").await;
+    let listening = cluster.client("listening").await;
+    let _telemetry = listening.introduce(producer()).await;
+    for _ in 0..4 {
+        let idle = cluster.client("idle").await;
+        until("it is closed", || async { idle.connection.is_finished() }).await;
+    }
+    listening.send(message("m")).await;
+}

@@ -1,0 +1,123 @@
+//! The Proxy as a gRPC client sees it, with a client that can also do what stock ones never would. Those are in `tests/interop`.
+
+mod bad_input;
+mod client;
+mod consuming;
+mod limits;
+mod parsers;
+mod producing;
+mod restarts;
+mod routes;
+mod standard;
+
+use mqcontainer::protocol::codes::request;
+use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::headers::topic_admin::CreateTopicRequest;
+use mqcontainer::{Configuration, Container};
+use serde_json::Value;
+
+use crate::support::{Peer, Running, broker_table, free_port, until};
+use client::Client;
+
+/// The topic and the group of every test.
+const TOPIC: &str = "orders";
+const GROUP: &str = "billing";
+
+/// Tests choose how long they wait.
+const ANY_WAIT: &str = "grpcClientConsumerMinLongPollingTimeoutMillis = 0\nminInvisibleTimeMillsForRecv = 100\n";
+
+/// Brokers `b0`, `b1`, ... with a NameServer and a Proxy beside them.
+struct Cluster {
+    running: Running,
+    brokers: Vec<String>,
+    admin: Peer,
+}
+
+impl Cluster {
+    /// One broker with one queue of [`TOPIC`].
+    async fn with_topic(kind: &str, proxy_keys: &str) -> Cluster {
+        let cluster = Cluster::start(1, "", &format!("{ANY_WAIT}{proxy_keys}")).await;
+        cluster.topic(TOPIC, kind, 1, 6).await;
+        cluster
+    }
+
+    async fn start(brokers: usize, broker_keys: &str, proxy_keys: &str) -> Cluster {
+        let ports: Vec<u16> = (0..brokers).map(|_| free_port()).collect();
+        let tables: String =
+            ports.iter().zip(0..).map(|(port, number)| broker_table(&format!("b{number}"), *port)).collect();
+        let running = Running::start(&format!("{broker_keys}\n{tables}{}", proxy_table(proxy_keys))).await.unwrap();
+        Cluster { running, brokers: ports.iter().map(|port| format!("127.0.0.1:{port}")).collect(), admin: Peer::new() }
+    }
+
+    /// Another Proxy, which reaches the brokers over sockets.
+    async fn proxy(&self, keys: &str) -> Container {
+        let keys = format!("namesrvAddr = \"{}\"\n{ANY_WAIT}{keys}", self.running.namesrv);
+        Container::launch(Configuration::from_text(&proxy_table(&keys)).unwrap()).await.unwrap()
+    }
+
+    async fn client(&self, id: &str) -> Client {
+        Client::connect(&self.running.container, id).await
+    }
+
+    async fn topic(&self, topic: &str, kind: &str, queues: i32, perm: i32) {
+        let mut command = Command { code: request::UPDATE_AND_CREATE_TOPIC, ..Command::default() };
+        let attributes = format!("+message.type={kind}");
+        let header = CreateTopicRequest {
+            topic,
+            read_queue_nums: queues,
+            write_queue_nums: queues,
+            perm,
+            topic_filter_type: "SINGLE_TAG",
+            attributes: Some(&attributes),
+            ..CreateTopicRequest::default()
+        };
+        header.encode(&mut command.ext);
+        self.tell_all(command).await;
+        self.routed(topic).await;
+    }
+
+    async fn routed(&self, topic: &str) {
+        let route = || self.admin.route(&self.running.namesrv, topic);
+        until("a route", || async { route().await.is_ok_and(|masters| masters.len() == self.brokers.len()) }).await;
+    }
+
+    /// Gives [`GROUP`] these settings.
+    async fn group(&self, mut settings: Value) {
+        settings["groupName"] = GROUP.into();
+        let body = settings.to_string().into_bytes().into();
+        self.tell_all(Command { code: request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, body, ..Command::default() }).await;
+    }
+
+    async fn tell_all(&self, command: Command) {
+        for broker in &self.brokers {
+            self.admin.call(broker, command.clone()).await.unwrap();
+        }
+    }
+
+    /// The body of the first broker's answer.
+    async fn ask(&self, code: i32, fields: &[(&str, &str)]) -> String {
+        let mut command = Command { code, ..Command::default() };
+        fields.iter().for_each(|(name, value)| command.ext.set(name, value));
+        let answer = self.admin.ask(&self.brokers[0], command).await.unwrap();
+        String::from_utf8_lossy(&answer.body.to_bytes()).into_owned()
+    }
+
+    /// The sum of the series whose lines have all these parts.
+    async fn metric(&self, parts: &[&str]) -> f64 {
+        let (_, page) = self.running.page("/metrics").await.unwrap();
+        let lines = page.lines().filter(|line| !line.starts_with('#') && parts.iter().all(|part| line.contains(part)));
+        lines.map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap()).sum()
+    }
+
+    async fn until_metric(&self, series: &str, value: f64) {
+        until(&format!("{series} {value}"), || async { self.metric(&[series]).await == value }).await;
+    }
+}
+
+fn proxy_table(keys: &str) -> String {
+    let port = free_port();
+    format!(
+        "[proxy]\nbindAddress = \"127.0.0.1\"\ngrpcServerPort = {port}\nremotingListenPort = {}\n{keys}\n",
+        port - 1
+    )
+}
