@@ -17,6 +17,12 @@ const WAITING_MAX: usize = 4_096;
 /// How long the stream of a session that has ended stays open. A client that says goodbye closes it itself, and opens another if we are faster.
 const GOODBYE_PATIENCE: Duration = Duration::from_secs(5);
 
+/// How long, and at which pauses, settings wait for brokers that are starting. Some clients send theirs only once.
+const BROKERS_PATIENCE: (Duration, Duration) = (Duration::from_secs(30), Duration::from_millis(500));
+
+/// How long a consumer that has said goodbye keeps its messages, as in Java: its last acks may be on their way.
+const LAST_ACKS_MILLIS: i64 = 1_000;
+
 pub(in crate::proxy) async fn telemetry(call: &mut Call) -> Result<Code, Failure> {
     let session = call.caller.session()?;
     let presence = session.open_stream();
@@ -63,7 +69,15 @@ async fn hear(
         session.answered(&said);
         return Ok(());
     };
-    session.declare(settings::complete(shared, settings).await?);
+    let (patience, pause) = BROKERS_PATIENCE;
+    let until = shared.steady() + patience;
+    let may_wait = || shared.steady() < until && !shared.env.tasks.is_cancelled();
+    session.declare(loop {
+        match settings::complete(shared, settings).await {
+            Err(error) if error.code() >= Code::TooManyRequests && may_wait() => tokio::time::sleep(pause).await,
+            outcome => break outcome?,
+        }
+    });
     session.announce(shared, shared.steady());
     said.status = Some(Code::Ok.into());
     responses.send(&*said).await
@@ -91,7 +105,7 @@ pub(in crate::proxy) async fn terminate(
 ) -> Result<api::NotifyClientTerminationResponse, Error> {
     if let Some(session) = caller.shared().sessions.find(caller.id()?) {
         lite::unsubscribe(caller, &session).await;
-        session::end(caller.shared(), &session, Change::GIVE_BACK);
+        session::end(caller.shared(), &session, Change { millis: LAST_ACKS_MILLIS, ..Change::GIVE_BACK });
     }
     Ok(api::NotifyClientTerminationResponse::default())
 }

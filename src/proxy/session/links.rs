@@ -26,6 +26,9 @@ const ANNOUNCE_AGAIN: Duration = Duration::from_secs(3);
 /// Topics of one client that brokers are told of.
 const TOPICS_MAX: usize = 1_024;
 
+/// Bytes of their filters, after which no further one is added.
+const FILTERS_MAX: usize = 16 * 1024;
+
 /// What a client produces or consumes.
 #[derive(Clone, Default)]
 pub(in crate::proxy) struct Interest {
@@ -34,6 +37,13 @@ pub(in crate::proxy) struct Interest {
     pub is_lite: bool,
     /// With the filters of a consumer.
     pub topics: Vec<SubscriptionData>,
+}
+
+impl Interest {
+    fn has_room(&self) -> bool {
+        self.topics.len() < TOPICS_MAX
+            && self.topics.iter().map(|known| known.sub_string.len()).sum::<usize>() < FILTERS_MAX
+    }
 }
 
 /// Closed when it is dropped.
@@ -88,7 +98,7 @@ impl Session {
     pub(in crate::proxy) fn observe(&self, group: Option<&str>, is_lite: bool, used: &SubscriptionData) {
         let mut state = self.state();
         let interest = &mut state.interest;
-        if interest.topics.len() < TOPICS_MAX && interest.topics.iter().all(|known| known.topic != used.topic) {
+        if interest.topics.iter().all(|known| known.topic != used.topic) && interest.has_room() {
             (interest.group, interest.is_lite) = (group.map(str::to_owned), is_lite);
             interest.topics.push(used.clone());
             state.announce_at = Duration::ZERO;

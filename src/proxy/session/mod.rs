@@ -46,6 +46,8 @@ struct State {
     heard: Duration,
     /// Telemetry streams and long polls that are open.
     streams: usize,
+    /// When one was last seen open.
+    seen: Duration,
     /// One of them was broken off.
     is_leaving: bool,
     has_ended: bool,

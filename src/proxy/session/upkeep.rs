@@ -32,8 +32,10 @@ pub(in crate::proxy) async fn look_after(shared: Arc<Shared>) {
 
 fn look_at(shared: &Arc<Shared>, session: &Arc<Session>, now: Duration) {
     let (options, mut state) = (&shared.options, session.state());
-    let patience = if state.streams == 0 { ABSENT_MAX.min(options.session_timeout) } else { options.session_timeout };
-    if now > state.heard + patience {
+    if state.streams > 0 {
+        state.seen = now;
+    }
+    if now > state.heard + options.session_timeout || now > state.heard.max(state.seen) + ABSENT_MAX {
         drop(state);
         // The attempt counts: the message may be what ended its consumer.
         return end(shared, session, Change { suspend: false, ..Change::GIVE_BACK });

@@ -116,8 +116,5 @@ impl Cluster {
 
 fn proxy_table(keys: &str) -> String {
     let port = free_port();
-    format!(
-        "[proxy]\nbindAddress = \"127.0.0.1\"\ngrpcServerPort = {port}\nremotingListenPort = {}\n{keys}\n",
-        port - 1
-    )
+    format!("[proxy]\nbindAddress = \"127.0.0.1\"\ngrpcServerPort = {port}\nremotingListenPort = 0\n{keys}\n")
 }

@@ -73,3 +73,15 @@ async fn a_cancelled_poll_hides_no_message() {
     cluster.until_metric("mqcontainer_proxy_long_polls", 0.0).await;
     assert_eq!(system(&client.next(&simple(HOUR)).await).delivery_attempt(), 1);
 }
+
+#[tokio::test]
+async fn settings_wait_for_a_broker_that_starts_later() {
+    let cluster = Cluster::start(0, "", "").await;
+    let (client, conf) = (cluster.client("c").await, cluster.running.file("late.conf"));
+    std::fs::write(&conf, crate::support::java_conf("late", free_port(), &cluster.running.file("late"))).unwrap();
+    let ((_, settings), _) = tokio::join!(client.introduce(consumer(ClientType::PushConsumer)), async {
+        cluster.until_metric("mqcontainer_proxy_sessions", 1.0).await;
+        cluster.admin.add_broker(&cluster.running.admin, &conf).await.unwrap()
+    });
+    assert!(settings.is_some());
+}
