@@ -8,7 +8,7 @@ use super::error::require;
 use super::{Error, Shared};
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
-use crate::protocol::headers::pop::{AckRequest, ChangeInvisibleRequest, ChangeInvisibleResponse};
+use crate::protocol::headers::pop::{AckRequest, ChangeInvisibleRequest, ChangeInvisibleResponse, ExactHandle};
 use crate::protocol::headers::send::SendBackRequest;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueOffset};
 use crate::protocol::pop::Handle;
@@ -141,10 +141,9 @@ impl<'a> Delivery<'a> {
             invisible_time: change.millis,
             lite_topic: self.lite_topic,
             suspend: change.suspend,
-            ..Default::default()
         };
         let mut question = command(request::CHANGE_MESSAGE_INVISIBLETIME, |ext| header.encode(ext));
-        question.ext.set("exactHandle", change.is_own);
+        ExactHandle { exact_handle: change.is_own }.encode(&mut question.ext);
         let changed =
             ChangeInvisibleResponse::decode(&self.ask(shared, question).await?.ext).map_err(Error::unreadable)?;
         Ok(Receipt { handle: handle.changed(&changed), is_renewed: false, ..self.receipt })

@@ -13,7 +13,7 @@ use crate::protocol::body::heartbeat::SubscriptionData;
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::protocol::headers::lite::PopLiteRequest;
-use crate::protocol::headers::pop::{PopRequest, init_mode};
+use crate::protocol::headers::pop::{LeaseTime, PopRequest, init_mode};
 use crate::protocol::ids::QueueId;
 use crate::protocol::pop::BATCH_MAX;
 use crate::protocol::properties::key;
@@ -168,7 +168,6 @@ impl<'a> Poll<'a> {
             exp: Some(&self.wanted.sub_string),
             order: self.group.0.consume_message_orderly,
             attempt_id: self.request.attempt_id.as_deref().filter(|id| !id.is_empty()),
-            ..Default::default()
         };
         let mut question = if self.group.lite_parent().is_some() {
             let PopRequest { consumer_group, topic, invisible_time, poll_time, born_time, attempt_id, .. } = pop;
@@ -187,7 +186,7 @@ impl<'a> Poll<'a> {
         } else {
             command(request::POP_MESSAGE, |ext| pop.encode(ext))
         };
-        question.ext.set_some("leaseTime", self.lease_time());
+        LeaseTime { lease_time: self.lease_time() }.encode(&mut question.ext);
         Ok(question)
     }
 

@@ -46,7 +46,8 @@ async fn a_broker_that_is_gone_costs_one_attempt() {
 
 #[tokio::test]
 async fn a_delayed_message_comes_unless_it_is_recalled() {
-    let cluster = Cluster::with_topic("DELAY", "").await;
+    let cluster = Cluster::start(1, "recallMessageEnable = true", "").await;
+    cluster.topic(TOPIC, "DELAY", 1, 6).await;
     let (client, due) = (cluster.client("c").await, now().plus(5_000));
     let delayed = |body| message_with(body, |system| system.delivery_timestamp = Some(due.into()));
     let recall = RecallMessageRequest {
