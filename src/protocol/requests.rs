@@ -349,7 +349,7 @@ mod tests {
     ];
 
     /// What Java serves and this program refuses.
-    const REFUSED: [&[i32]; 6] = [
+    const REFUSED: &[&[i32]] = &[
         // POP in RocksDB.
         &[POP_ROLLBACK],
         &[QUERY_ASSIGNMENT, SET_MESSAGE_REQUEST_MODE],
@@ -380,7 +380,7 @@ mod tests {
 
     #[test]
     fn every_code_of_java_has_its_place() {
-        let elsewhere = || OF_CLIENTS.iter().chain(&OF_NOBODY).chain(REFUSED.into_iter().flatten());
+        let elsewhere = || OF_CLIENTS.iter().chain(&OF_NOBODY).chain(REFUSED.iter().copied().flatten());
         for code in 0..=300_000 {
             let Some(name) = request_name(code) else { continue };
             let served = usize::from(Port::ALL.iter().any(|port| port.terms(code).is_some()));
