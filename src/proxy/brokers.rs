@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use hashbrown::HashMap;
 use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
 
@@ -16,8 +17,14 @@ use crate::protocol::command::{Command, ExtFields};
 use crate::protocol::json;
 use crate::remoting::{CallError, Client, Connection, Service};
 
-/// How long a server may take for a question, which is what clients allow by default.
-pub(super) const ANSWER_PATIENCE: Duration = Duration::from_secs(3);
+/// How long a server may take for an answer.
+pub(super) const ANSWER_PATIENCE: Duration = Duration::from_secs(30);
+
+/// The same while there is another one to turn to; clients give up after three seconds by default.
+pub(super) const SHORT_PATIENCE: Duration = Duration::from_secs(2);
+
+/// Broker names that are remembered.
+const NAMES_MAX: usize = 4_096;
 
 /// Connections of one kind to a broker. The next is opened when those before it are full, as calls that share one share its writes.
 const LANES: usize = 16;
@@ -28,12 +35,25 @@ const CALLS_PER_LANE: usize = 512;
 /// How long sends avoid a broker that has failed.
 const AVOIDED_FOR: Duration = Duration::from_secs(10);
 
-type Lanes = [(Client, Semaphore); LANES];
+/// Sends have connections of their own.
+#[derive(Clone, Copy)]
+enum Kind {
+    Send,
+    Other,
+}
+
+/// By kind and lane.
+type Lanes<T> = [[T; LANES]; 2];
+
+fn lanes<T>(make: &dyn Fn() -> T) -> Lanes<T> {
+    std::array::from_fn(|_| std::array::from_fn(|_| make()))
+}
 
 /// The connections to brokers.
 pub(super) struct Brokers {
-    sends: Lanes,
-    others: Lanes,
+    clients: Lanes<Client>,
+    /// By broker name, so that one that hangs takes nothing from the others.
+    room: Mutex<HashMap<Arc<str>, Arc<Lanes<Semaphore>>>>,
     /// Opens the links of single clients.
     links: Client,
     /// Addresses, each with the time until which it is avoided.
@@ -44,19 +64,34 @@ pub(super) struct Brokers {
 
 impl Brokers {
     pub(super) fn new(client: &dyn Fn() -> Client, routes: &Arc<Routes>, clock: &Arc<dyn Clock>) -> Brokers {
-        let lanes = || std::array::from_fn(|_| (client(), Semaphore::new(CALLS_PER_LANE)));
         let (routes, clock) = (Arc::clone(routes), Arc::clone(clock));
-        Brokers { sends: lanes(), others: lanes(), links: client(), failed: Mutex::default(), routes, clock }
+        Brokers {
+            clients: lanes(client),
+            room: Mutex::default(),
+            links: client(),
+            failed: Mutex::default(),
+            routes,
+            clock,
+        }
     }
 
     /// Has a message stored.
     pub(super) async fn send(&self, master: &Master, command: Command, patience: Duration) -> Result<Command, Error> {
-        self.noting(master, call(&self.sends, master, command, patience).await)
+        self.call(Kind::Send, master, command, patience).await
     }
 
     /// Any other request that is answered at once.
     pub(super) async fn ask(&self, master: &Master, command: Command) -> Result<Command, Error> {
-        self.noting(master, call(&self.others, master, command, ANSWER_PATIENCE).await)
+        self.ask_within(master, command, ANSWER_PATIENCE).await
+    }
+
+    pub(super) async fn ask_within(
+        &self,
+        master: &Master,
+        command: Command,
+        patience: Duration,
+    ) -> Result<Command, Error> {
+        self.call(Kind::Other, master, command, patience).await
     }
 
     /// A connection for the client at `from` alone.
@@ -66,6 +101,7 @@ impl Brokers {
         from: SocketAddr,
         service: Arc<dyn Service>,
     ) -> Result<Connection, Error> {
+        self.meet(master);
         self.noting(master, self.links.connect_for(&master.address, from, &service).await.map_err(Error::from))
     }
 
@@ -73,6 +109,30 @@ impl Brokers {
         !locked(&self.failed)
             .iter()
             .any(|(address, until)| *address == master.address && self.clock.monotonic() < *until)
+    }
+
+    /// Whether a broker of this name was ever called.
+    pub(super) fn has_met(&self, name: &str) -> bool {
+        locked(&self.room).contains_key(name)
+    }
+
+    fn meet(&self, master: &Master) -> Arc<Lanes<Semaphore>> {
+        let mut room = locked(&self.room);
+        if room.len() >= NAMES_MAX {
+            room.retain(|_, lanes| Arc::strong_count(lanes) > 1);
+        }
+        let empty = || Arc::new(lanes(&|| Semaphore::new(CALLS_PER_LANE)));
+        Arc::clone(room.entry(Arc::clone(&master.name)).or_insert_with(empty))
+    }
+
+    async fn call(&self, kind: Kind, master: &Master, command: Command, patience: Duration) -> Result<Command, Error> {
+        let room = self.meet(master);
+        let mut lanes = self.clients[kind as usize].iter().zip(&room[kind as usize]);
+        let Some((client, _call)) = lanes.find_map(|(client, room)| Some((client, room.try_acquire().ok()?))) else {
+            return Err(Error::Refused(Code::TooManyRequests, format!("too many calls wait for {}", master.name)));
+        };
+        let answer = client.call(&master.address, command, patience).await;
+        self.noting(master, answer.map_err(Error::from).and_then(success))
     }
 
     /// Passes an outcome on, and remembers if it says that the broker is gone or leads no longer.
@@ -91,13 +151,6 @@ impl Brokers {
         }
         outcome
     }
-}
-
-async fn call(lanes: &Lanes, master: &Master, command: Command, patience: Duration) -> Result<Command, Error> {
-    let lane = lanes.iter().find_map(|(client, calls)| Some((client, calls.try_acquire().ok()?)));
-    let (client, _call) =
-        lane.ok_or_else(|| Error::refused(Code::TooManyRequests, "too many calls wait for brokers"))?;
-    success(client.call(&master.address, command, patience).await?)
 }
 
 /// A request with the fields that `header` writes.

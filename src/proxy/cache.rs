@@ -14,7 +14,7 @@ use super::{Error, locked};
 const ENTRIES_MAX: usize = 20_000;
 
 /// How long a caller waits for an answer when there is none yet.
-const LOAD_PATIENCE: Duration = Duration::from_secs(10);
+const LOAD_PATIENCE: Duration = Duration::from_secs(30);
 
 /// How long it waits for a newer one; clients give up after three seconds.
 const REFRESH_PATIENCE: Duration = Duration::from_secs(1);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::api::MessageType;
-use super::brokers::{body_of, command, with_body};
+use super::brokers::{ANSWER_PATIENCE, SHORT_PATIENCE, body_of, command, with_body};
 use super::cache::Cache;
 use super::routes::{Master, Route};
 use super::{Error, Shared};
@@ -163,8 +163,9 @@ async fn introduce(shared: &Shared, masters: &[Master], group: &str) -> Result<(
 async fn ask_any(shared: &Shared, masters: &[Master], question: &Command) -> Result<Command, Error> {
     let (well, others): (Vec<_>, Vec<_>) = masters.iter().partition(|master| shared.brokers.is_well(master));
     let mut failure = Error::Unreachable("the NameServers know no master to ask".to_owned());
-    for master in well.into_iter().chain(others) {
-        match shared.brokers.ask(master, question.clone()).await {
+    for (master, number) in well.into_iter().chain(others).zip(1..) {
+        let patience = if number < masters.len() { SHORT_PATIENCE } else { ANSWER_PATIENCE };
+        match shared.brokers.ask_within(master, question.clone(), patience).await {
             Ok(answer) => return Ok(answer),
             Err(_) if matches!(failure, Error::Broker { .. }) => {}
             Err(error) => failure = error,

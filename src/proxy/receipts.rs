@@ -5,7 +5,7 @@ use std::fmt;
 use super::api::Code;
 use super::brokers::command;
 use super::error::require;
-use super::{Error, Shared};
+use super::{Error, Shared, millis};
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::protocol::headers::pop::{AckRequest, ChangeInvisibleRequest, ChangeInvisibleResponse, ExactHandle};
@@ -174,12 +174,20 @@ impl<'a> Delivery<'a> {
         }
     }
 
+    /// Whether its broker may be between two masters, of which the next one will know the message.
+    fn may_get_a_master(&self, shared: &Shared) -> bool {
+        let Receipt { handle, is_renewed, .. } = self.receipt;
+        let renewals = if is_renewed { millis(shared.options.renew_max) } else { 0 };
+        shared.brokers.has_met(handle.broker_name) && shared.wall() < handle.visible_at().plus(renewals)
+    }
+
     /// Clients repeat a failed ack for ever unless the receipt is called invalid, so that is said when no repetition can help.
     async fn ask(&self, shared: &Shared, question: Command) -> Result<Command, Error> {
         use response::{MESSAGE_ILLEGAL, NO_MESSAGE, TOPIC_NOT_EXIST};
         let answer =
             async { shared.brokers.ask(&shared.routes.master(self.receipt.handle.broker_name).await?, question).await };
         answer.await.map_err(|error| match error {
+            Error::NoMaster(_) if self.may_get_a_master(shared) => error,
             Error::NoMaster(_) | Error::Broker { code: NO_MESSAGE | MESSAGE_ILLEGAL | TOPIC_NOT_EXIST, .. } => {
                 Error::refused(Code::InvalidReceiptHandle, error)
             }

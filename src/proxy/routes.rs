@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use super::Error;
-use super::brokers::{ANSWER_PATIENCE, body_of, command};
+use super::brokers::{ANSWER_PATIENCE, SHORT_PATIENCE, body_of, command};
 use super::cache::Cache;
 use crate::cluster::registration::Registrar;
 use crate::env::Clock;
@@ -95,11 +95,14 @@ impl Routes {
 
     /// The master of a broker name.
     pub(super) async fn master(&self, name: &str) -> Result<Master, Error> {
-        for age in [self.age(), Duration::ZERO] {
+        // A name that is missing may be new. In doubt it is rather between two masters, and all its acks would ask.
+        let usual = self.age();
+        for age in [usual, if usual == AGE { Duration::ZERO } else { usual }] {
             if let Some(master) = self.cluster(age).await?.broker_addr_table.get(name).and_then(Master::of) {
                 return Ok(master);
             }
         }
+        self.expire();
         Err(Error::NoMaster(name.to_owned()))
     }
 
@@ -108,26 +111,31 @@ impl Routes {
         self.doubt_until.store((self.clock.monotonic() + AGE).as_secs(), Relaxed);
     }
 
-    /// The answer of the first NameServer that gives one.
+    /// The answer of the first NameServer that gives one. One that does not know a topic may have just started, so the others are asked too.
     pub(super) async fn ask(&self, command: Command) -> Result<Command, Error> {
         let servers = match self.named.is_empty() {
             true => self.registrar.status().into_iter().map(|server| server.address).collect(),
             false => self.named.clone(),
         };
-        let mut failure = "none is named".to_owned();
+        let (mut failure, mut denial) = ("none is named".to_owned(), None);
         let first = self.preferred.load(Relaxed);
-        for (index, server) in servers.iter().enumerate().cycle().skip(first).take(servers.len()) {
-            // Before the call, which its caller may give up.
-            self.preferred.store(index + 1, Relaxed);
-            match self.client.call(server, command.clone(), ANSWER_PATIENCE).await {
+        for step in 0..servers.len() {
+            let index = (first + step) % servers.len();
+            let is_last_hope = step + 1 == servers.len() && denial.is_none();
+            let patience = if is_last_hope { ANSWER_PATIENCE } else { SHORT_PATIENCE };
+            let mut next = Preference { preferred: &self.preferred, index: index + 1 };
+            match self.client.call(&servers[index], command.clone(), patience).await {
                 Ok(answer) => {
-                    self.preferred.store(index, Relaxed);
-                    return Ok(answer);
+                    next.index = index;
+                    if answer.code != response::TOPIC_NOT_EXIST {
+                        return Ok(answer);
+                    }
+                    denial = Some(answer);
                 }
                 Err(error) => failure = error.to_string(),
             }
         }
-        Err(Error::Unreachable(format!("no NameServer answers: {failure}")))
+        denial.ok_or_else(|| Error::Unreachable(format!("no NameServer answers: {failure}")))
     }
 
     fn age(&self) -> Duration {
@@ -148,6 +156,18 @@ impl Routes {
         }
         // Turns begin anywhere, or a topic with few messages would have them all in its first queue.
         Ok(Arc::new(Route::new(body_of(answer)?, self.clock.monotonic().subsec_micros() as usize)))
+    }
+}
+
+/// The NameServer to ask first from now on. Set when it is dropped, as a caller may give up on one that hangs.
+struct Preference<'a> {
+    preferred: &'a AtomicUsize,
+    index: usize,
+}
+
+impl Drop for Preference<'_> {
+    fn drop(&mut self) {
+        self.preferred.store(self.index, Relaxed);
     }
 }
 

@@ -141,6 +141,10 @@ fn checked_topic(catalogue: &Catalogue, turn: &Turn, mut topic: TopicConfig) -> 
         let reason = format!("perm of topic {name} is {}, expected a sum of 4 read, 2 write, 1 inherit", topic.perm);
         return Err(Error::InvalidParameter { reason });
     }
+    if !turn.config.requests.mixed_topics && topic.attributes.get("+message.type").is_some_and(|kind| kind == "MIXED") {
+        let reason = "message.type=MIXED is not supported by this broker without enableMixedMessageType".to_owned();
+        return Err(Error::InvalidParameter { reason });
+    }
     let current = catalogue.topics.get(name).map(|(_, known)| &known.attributes);
     topic.attributes = alter(current, &topic.attributes)?;
     Ok(topic)

@@ -24,8 +24,7 @@ enum Values {
     Text,
 }
 
-/// `TopicAttributes.ALL`. BatchCQ and COMPACTION decide how a queue is stored, MIXED is off in Java by default
-/// (`enableMixedMessageType`).
+/// `TopicAttributes.ALL`. BatchCQ and COMPACTION decide how a queue is stored.
 const OF_TOPICS: &[Known] = &[
     Known { name: "queue.type", changeable: false, values: Values::OneOf(&["SimpleCQ"], &["BatchCQ"]) },
     Known { name: "cleanup.policy", changeable: false, values: Values::OneOf(&["DELETE"], &["COMPACTION"]) },
@@ -33,8 +32,8 @@ const OF_TOPICS: &[Known] = &[
         name: "message.type",
         changeable: true,
         values: Values::OneOf(
-            &["UNSPECIFIED", "NORMAL", "FIFO", "DELAY", "TRANSACTION", "PRIORITY", "LITE"],
-            &["MIXED"],
+            &["UNSPECIFIED", "NORMAL", "FIFO", "DELAY", "TRANSACTION", "PRIORITY", "LITE", "MIXED"],
+            &[],
         ),
     },
     Known { name: "reserve.time", changeable: true, values: Values::Number(-1, i64::MAX) },
@@ -179,7 +178,7 @@ mod tests {
         check(None, "+reserve.time=-1", Ok("reserve.time=-1"));
         check(None, "+reserve.time=x", Err(r#"1 value "x" of reserve.time is not in range(-1, 9223372036854775807)"#));
         check(None, "+queue.type=BatchCQ", Err("29 queue.type=BatchCQ is not supported by this broker"));
-        check(None, "+message.type=MIXED", Err("29 message.type=MIXED is not supported by this broker"));
+        check(None, "+message.type=MIXED", Ok("message.type=MIXED"));
         check(None, "+cleanup.policy=KEEP", Err(r#"1 value "KEEP" of cleanup.policy is not in set: ["DELETE"]"#));
     }
 

@@ -289,6 +289,8 @@ pub struct Requests {
     pub slave_corrects_offsets: bool,
     /// `enablePropertyFilter`: consumers may filter by SQL92 expressions.
     pub property_filter: bool,
+    /// `enableMixedMessageType`: a topic may take messages of several types.
+    pub mixed_topics: bool,
     /// `traceOn`: answers of sends tell clients that they may trace.
     pub trace_on: bool,
     /// `storeReplyMessageEnable`: replies are stored too.
@@ -313,6 +315,7 @@ impl Requests {
             slave_read: values.bool("slaveReadEnable"),
             slave_corrects_offsets: values.bool("offsetCheckInSlave"),
             property_filter: values.bool("enablePropertyFilter"),
+            mixed_topics: values.bool("enableMixedMessageType"),
             trace_on: values.bool("traceOn"),
             store_replies: values.bool("storeReplyMessageEnable"),
             region_id: values.text("regionId").to_owned(),

@@ -69,6 +69,7 @@ pub(super) const KEYS: &[Key] = &[
         "Tell the consumers of a group at once when one comes or goes.",
     )
     .reloadable(),
+    Key::new("enableMixedMessageType", Kind::Bool, "false", "Allow topics with message.type MIXED.").reloadable(),
     Key::new(
         "enablePropertyFilter",
         Kind::Bool,

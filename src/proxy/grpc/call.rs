@@ -127,9 +127,11 @@ impl Caller {
 impl Requests {
     /// The next request of a stream, none at its end. Nothing is lost when the future is dropped.
     pub async fn next<M: Message + Default>(&mut self) -> Result<Option<M>, Failure> {
-        let message = self.frame(REQUEST_MAX).await?;
-        self.charge.clear();
-        message.map(decode).transpose()
+        // The last one is dealt with.
+        if self.received == 0 {
+            self.charge.clear();
+        }
+        self.frame(REQUEST_MAX).await?.map(decode).transpose()
     }
 
     /// The only request of a call.

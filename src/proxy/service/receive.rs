@@ -252,7 +252,8 @@ impl<'a> Poll<'a> {
                 why_none = error;
                 break;
             }
-            if self.request.auto_renew && !self.session.lease(delivery, shared.steady()) {
+            let carrier = Arc::downgrade(&self.caller.peer);
+            if self.request.auto_renew && !self.session.lease(delivery, carrier, shared.steady()) {
                 break;
             }
             append(Content::Message(message), &mut out);

@@ -19,8 +19,16 @@ use crate::proxy::{Error, Shared};
 const RETRY_SECONDS: [i64; 18] =
     [1, 5, 10, 30, 60, 120, 180, 240, 300, 360, 420, 480, 540, 600, 1_200, 1_800, 3_600, 7_200];
 
+/// Bytes of the settings of one client; decoded they take many times as much.
+const SETTINGS_MAX: usize = 128 * 1024;
+
 /// Fills in the server's part, and returns what the client's part says.
 pub(super) async fn complete(shared: &Shared, settings: &mut Settings) -> Result<Interest, Error> {
+    require!(
+        prost::Message::encoded_len(settings) <= SETTINGS_MAX,
+        PayloadTooLarge,
+        "settings have at most {SETTINGS_MAX} bytes"
+    );
     let is_lite = matches!(settings.client_type(), ClientType::LitePushConsumer | ClientType::LiteSimpleConsumer);
     let (interest, policy) = match &mut settings.pub_sub {
         Some(PubSub::Publishing(publishing)) => of_producer(shared, publishing)?,

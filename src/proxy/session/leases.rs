@@ -1,5 +1,6 @@
 //! The messages that a push consumer holds, and when each is to be renewed. Pure.
 
+use std::sync::Weak;
 use std::time::Duration;
 
 use hashbrown::HashMap;
@@ -10,6 +11,9 @@ use crate::proxy::receipts::{Delivery, Receipt};
 
 /// A record: its broker and its place. A second delivery of it takes the place of the first.
 type Key = (String, PhysicalOffset);
+
+/// The connection over which a message went. When it has ended the message may never have arrived, and is renewed no more.
+pub(in crate::proxy) type Carrier = Weak<dyn Send + Sync>;
 
 #[derive(Default)]
 pub(super) struct Leases(HashMap<Key, Lease>);
@@ -22,6 +26,9 @@ pub(super) struct Lease {
     /// The newest one; the consumer has the first.
     receipt: String,
     is_renewed: bool,
+    /// A renewal is on its way.
+    is_pending: bool,
+    carrier: Carrier,
     began: Duration,
     /// When the broker shows the message again.
     ends: Duration,
@@ -39,7 +46,7 @@ impl Leases {
         self.0.len()
     }
 
-    pub(super) fn add(&mut self, delivery: &Delivery<'_>, now: Duration) {
+    pub(super) fn add(&mut self, delivery: &Delivery<'_>, carrier: Carrier, now: Duration) {
         let receipt = &delivery.receipt;
         let lease = Lease {
             group: delivery.group.to_owned(),
@@ -47,6 +54,8 @@ impl Leases {
             lite_topic: delivery.lite_topic.map(str::to_owned),
             receipt: receipt.to_string(),
             is_renewed: receipt.is_renewed,
+            is_pending: false,
+            carrier,
             began: now,
             ends: now + Duration::from_millis(receipt.handle.invisible_time.unsigned_abs()),
         };
@@ -58,13 +67,25 @@ impl Leases {
     }
 
     /// Forgets those that have run out, and returns those of which half a `term` is left, unless they are older than `longest`.
-    pub(super) fn due(&mut self, now: Duration, term: Duration, longest: Duration) -> Vec<Lease> {
+    pub(super) fn due(&mut self, now: Duration, term: Duration, longest: Duration) -> Vec<Vec<Lease>> {
         self.0.retain(|_, lease| now < lease.ends);
         if self.0.is_empty() {
             self.0.shrink_to_fit();
         }
-        let is_due = |lease: &&Lease| lease.is_renewed && lease.ends <= now + term / 2 && now < lease.began + longest;
-        self.0.values().filter(is_due).cloned().collect()
+        self.begin_changes(&|lease| {
+            let may_go_on = lease.is_renewed && lease.carrier.strong_count() > 0 && now < lease.began + longest;
+            may_go_on && !lease.is_pending && lease.ends <= now + term / 2
+        })
+    }
+
+    /// The chosen ones, broker by broker, so that one that hangs holds up no other.
+    pub(super) fn begin_changes(&mut self, is_chosen: &dyn Fn(&Lease) -> bool) -> Vec<Vec<Lease>> {
+        let mut by_broker: HashMap<&str, Vec<Lease>> = HashMap::new();
+        for ((broker, _), lease) in self.0.iter_mut().filter(|(_, lease)| is_chosen(lease)) {
+            lease.is_pending = true;
+            by_broker.entry(broker).or_default().push(lease.clone());
+        }
+        by_broker.into_values().collect()
     }
 
     /// Whether the consumer still holds the message under this lease.
@@ -73,14 +94,13 @@ impl Leases {
         known.is_some_and(|known| known.began == lease.began)
     }
 
-    pub(super) fn renewed(&mut self, lease: &Lease, receipt: &Receipt<'_>, ends: Duration) {
+    /// A change has ended with this receipt, and with this end if it has succeeded.
+    pub(super) fn changed(&mut self, lease: &Lease, receipt: &Receipt<'_>, ends: Option<Duration>) {
         if self.has(lease) {
-            self.0.insert(key(receipt), Lease { receipt: receipt.to_string(), ends, ..lease.clone() });
+            let ends = ends.unwrap_or(lease.ends);
+            self.0
+                .insert(key(receipt), Lease { receipt: receipt.to_string(), ends, is_pending: false, ..lease.clone() });
         }
-    }
-
-    pub(super) fn all(&self) -> Vec<Lease> {
-        self.0.values().cloned().collect()
     }
 }
 
@@ -90,6 +110,8 @@ fn key(receipt: &Receipt<'_>) -> Key {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
 
     fn delivery(receipt: &str) -> Delivery<'_> {
@@ -97,31 +119,36 @@ mod tests {
     }
 
     fn due(leases: &mut Leases, second: u64) -> Vec<Lease> {
-        leases.due(Duration::from_secs(second), Duration::from_secs(60), Duration::from_secs(70))
+        leases.due(Duration::from_secs(second), Duration::from_secs(60), Duration::from_secs(70)).concat()
     }
 
     #[test]
     fn a_lease_is_renewed_at_half_time_and_not_for_ever() {
+        let open = Arc::new(());
         let mut leases = Leases::default();
-        leases.add(&delivery("0 0 60000 0 0 ours 0 0 7 r"), Duration::ZERO);
-        leases.add(&delivery("0 0 60000 0 0 javas 0 0 7"), Duration::ZERO);
+        leases.add(&delivery("0 0 60000 0 0 ours 0 0 7 r"), Arc::<()>::downgrade(&open), Duration::ZERO);
+        leases.add(&delivery("0 0 60000 0 0 javas 0 0 7"), Arc::<()>::downgrade(&open), Duration::ZERO);
+        leases.add(&delivery("0 0 60000 0 0 lost 0 0 7 r"), Weak::<()>::new(), Duration::ZERO);
         assert!(due(&mut leases, 29).is_empty());
         let first = due(&mut leases, 30);
-        assert_eq!(first.len(), 1);
-        leases.renewed(&first[0], &delivery("0 30000 60000 0 0 ours 0 0 7").receipt, Duration::from_secs(90));
+        assert_eq!((first.len(), due(&mut leases, 31).len()), (1, 0));
+        leases.changed(&first[0], &delivery("0 30000 60000 0 0 ours 0 0 7").receipt, Some(Duration::from_secs(90)));
         assert!(due(&mut leases, 59).is_empty());
-        assert_eq!(due(&mut leases, 60)[0].receipt, "0 30000 60000 0 0 ours 0 0 7");
+        let failed = due(&mut leases, 60).remove(0);
+        assert_eq!(failed.receipt, "0 30000 60000 0 0 ours 0 0 7");
+        leases.changed(&failed, &failed.delivery().unwrap().receipt, None);
         assert_eq!((due(&mut leases, 70).len(), leases.len()), (0, 1));
         assert_eq!((due(&mut leases, 90).len(), leases.len()), (0, 0));
     }
 
     #[test]
     fn a_renewal_that_an_ack_has_overtaken_leaves_nothing() {
+        let open = Arc::new(());
         let (mut leases, delivery) = (Leases::default(), delivery("0 0 60000 0 0 a 0 0 7 r"));
-        leases.add(&delivery, Duration::ZERO);
+        leases.add(&delivery, Arc::<()>::downgrade(&open), Duration::ZERO);
         let renewing = due(&mut leases, 30);
         leases.remove(&delivery);
-        leases.renewed(&renewing[0], &delivery.receipt, Duration::from_secs(90));
+        leases.changed(&renewing[0], &delivery.receipt, Some(Duration::from_secs(90)));
         assert_eq!(leases.len(), 0);
     }
 }

@@ -12,7 +12,7 @@ use crate::protocol::body::heartbeat::{
 use crate::protocol::codes::{request, version};
 use crate::protocol::command::Command;
 use crate::proxy::api::MessageType;
-use crate::proxy::brokers::{ANSWER_PATIENCE, success, with_body};
+use crate::proxy::brokers::{SHORT_PATIENCE, success, with_body};
 use crate::proxy::routes::{AGE, Master};
 use crate::proxy::{Error, Shared, catalogue};
 use crate::remoting::Connection;
@@ -131,7 +131,7 @@ impl Session {
         let beat = with_body(request::HEART_BEAT, &heartbeat(&self.id, interest));
         let beat = Command { language: self.language, version: version::OURS, ..beat };
         for master in &masters {
-            has_failed |= self.call(&shared, master, beat.clone(), ANSWER_PATIENCE).await.is_err();
+            has_failed |= self.call(&shared, master, beat.clone(), SHORT_PATIENCE).await.is_err();
         }
         let mut state = self.state();
         state.is_announcing = false;

@@ -59,7 +59,6 @@ struct State {
     announce_at: Duration,
     is_announcing: bool,
     leases: leases::Leases,
-    is_renewing: bool,
 }
 
 /// The way into a telemetry stream.
@@ -135,9 +134,9 @@ impl Session {
     }
 
     /// Keeps a message for the client until it says what became of it; `false` if the client is gone.
-    pub(super) fn lease(&self, delivery: &Delivery<'_>, now: Duration) -> bool {
+    pub(super) fn lease(&self, delivery: &Delivery<'_>, carrier: leases::Carrier, now: Duration) -> bool {
         let mut state = self.state();
-        state.leases.add(delivery, now);
+        state.leases.add(delivery, carrier, now);
         !state.has_ended
     }
 

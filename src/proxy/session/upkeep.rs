@@ -16,7 +16,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// A client without an open stream is gone when it has missed two heartbeats.
 const ABSENT_MAX: Duration = Duration::from_secs(20);
 
-/// Changes of one client's leases that are on their way at a time.
+/// Of leases that are due together, so many are changed at a time.
 const CHANGES_AT_ONCE: usize = 16;
 
 /// Runs until the Proxy stops.
@@ -41,13 +41,9 @@ fn look_at(shared: &Arc<Shared>, session: &Arc<Session>, now: Duration) {
         return end(shared, session, Change { suspend: false, ..Change::GIVE_BACK });
     }
     state.questions.retain(|question| now < question.until);
-    if !state.is_renewing {
-        let due = state.leases.due(now, options.lease_time, options.renew_max);
-        state.is_renewing = !due.is_empty();
-        if state.is_renewing {
-            let change = Change { millis: millis(options.lease_time), suspend: false, is_own: true };
-            shared.spawn(TaskKind::Proxy, change_all(Arc::clone(shared), Arc::clone(session), due, change));
-        }
+    for due in state.leases.due(now, options.lease_time, options.renew_max) {
+        let change = Change { millis: millis(options.lease_time), suspend: false, is_own: true };
+        shared.spawn(TaskKind::Proxy, change_all(Arc::clone(shared), Arc::clone(session), due, change));
     }
     drop(state);
     session.announce(shared, now);
@@ -63,7 +59,9 @@ pub(in crate::proxy) fn end(shared: &Arc<Shared>, session: &Arc<Session>, change
     drop(table);
     state.outlets.clear();
     state.links.clear();
-    shared.spawn(TaskKind::Proxy, change_all(Arc::clone(shared), Arc::clone(session), state.leases.all(), change));
+    for held in state.leases.begin_changes(&|_| true) {
+        shared.spawn(TaskKind::Proxy, change_all(Arc::clone(shared), Arc::clone(session), held, change));
+    }
 }
 
 async fn change_all(shared: Arc<Shared>, session: Arc<Session>, leases: Vec<Lease>, change: Change) {
@@ -77,7 +75,6 @@ async fn change_all(shared: Arc<Shared>, session: Arc<Session>, leases: Vec<Leas
             drop(task.await);
         }
     }
-    session.state().is_renewing = false;
 }
 
 /// When it fails the lease is due again, until it has run out.
@@ -86,8 +83,11 @@ async fn change_one(shared: Arc<Shared>, session: Arc<Session>, lease: Lease, ch
     let (true, Ok(delivery)) = (is_held(), lease.delivery()) else { return };
     let ends = shared.steady() + Duration::from_millis(change.millis.unsigned_abs());
     match delivery.change(&shared, change).await {
-        Ok(receipt) => session.state().leases.renewed(&lease, &receipt, ends),
+        Ok(receipt) => session.state().leases.changed(&lease, &receipt, Some(ends)),
         Err(Error::Refused(Code::InvalidReceiptHandle, _)) if is_held() => session.release(&delivery),
-        Err(error) => tracing::debug!(client = %session.id, %error, "the invisible time of a message was not changed"),
+        Err(error) => {
+            tracing::debug!(client = %session.id, %error, "the invisible time of a message was not changed");
+            session.state().leases.changed(&lease, &delivery.receipt, None);
+        }
     }
 }

@@ -4,6 +4,7 @@ mod bad_input;
 mod client;
 mod consuming;
 mod limits;
+mod lite;
 mod parsers;
 mod producing;
 mod restarts;
@@ -60,19 +61,7 @@ impl Cluster {
     }
 
     async fn topic(&self, topic: &str, kind: &str, queues: i32, perm: i32) {
-        let mut command = Command { code: request::UPDATE_AND_CREATE_TOPIC, ..Command::default() };
-        let attributes = format!("+message.type={kind}");
-        let header = CreateTopicRequest {
-            topic,
-            read_queue_nums: queues,
-            write_queue_nums: queues,
-            perm,
-            topic_filter_type: "SINGLE_TAG",
-            attributes: Some(&attributes),
-            ..CreateTopicRequest::default()
-        };
-        header.encode(&mut command.ext);
-        self.tell_all(command).await;
+        self.tell_all(update_topic(topic, kind, queues, perm)).await;
         self.routed(topic).await;
     }
 
@@ -117,4 +106,20 @@ impl Cluster {
 fn proxy_table(keys: &str) -> String {
     let port = free_port();
     format!("[proxy]\nbindAddress = \"127.0.0.1\"\ngrpcServerPort = {port}\nremotingListenPort = 0\n{keys}\n")
+}
+
+fn update_topic(topic: &str, kind: &str, queues: i32, perm: i32) -> Command {
+    let mut command = Command { code: request::UPDATE_AND_CREATE_TOPIC, ..Command::default() };
+    let attributes = format!("+message.type={kind}");
+    let header = CreateTopicRequest {
+        topic,
+        read_queue_nums: queues,
+        write_queue_nums: queues,
+        perm,
+        topic_filter_type: "SINGLE_TAG",
+        attributes: Some(&attributes),
+        ..CreateTopicRequest::default()
+    };
+    header.encode(&mut command.ext);
+    command
 }

@@ -101,3 +101,14 @@ async fn an_orphaned_transaction_is_checked_with_another_producer() {
     assert_eq!(heir.code("EndTransaction", &commit).await, Code::Ok);
     assert_eq!(heir.next(&push()).await.body, "orphan");
 }
+
+#[tokio::test]
+async fn a_mixed_topic_takes_several_types_where_brokers_allow_it() {
+    let strict = Cluster::start(1, "", "").await;
+    assert_eq!(strict.admin.ask(&strict.brokers[0], update_topic(TOPIC, "MIXED", 1, 6)).await.unwrap().code, 29);
+    let cluster = Cluster::start(1, "enableMixedMessageType = true", "").await;
+    cluster.topic(TOPIC, "MIXED", 1, 6).await;
+    let client = cluster.client("c").await;
+    client.send(message("plain")).await;
+    assert!(!client.send(half("half")).await.transaction_id.is_empty());
+}

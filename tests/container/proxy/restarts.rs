@@ -85,3 +85,26 @@ async fn settings_wait_for_a_broker_that_starts_later() {
     });
     assert!(settings.is_some());
 }
+
+#[tokio::test]
+async fn a_receipt_is_not_called_invalid_while_its_broker_is_away() {
+    let cluster = Cluster::with_topic("NORMAL", "").await;
+    let (client, admin, conf) = (cluster.client("c").await, &cluster.running.admin, cluster.running.file("b0.conf"));
+    client.send(message("m")).await;
+    let got = client.next(&simple(HOUR)).await;
+    cluster.admin.remove_broker(admin, "b0").await.unwrap();
+    assert_eq!(client.ack(&got).await, Code::InternalServerError);
+    std::fs::write(&conf, crate::support::java_conf("b0", free_port(), &cluster.running.file("b0"))).unwrap();
+    cluster.admin.add_broker(admin, &conf).await.unwrap();
+    until("the ack counts", || async { client.ack(&got).await == Code::Ok }).await;
+}
+
+#[tokio::test]
+async fn a_name_server_that_hangs_or_has_just_started_hides_no_topic() {
+    let (cluster, empty) = (Cluster::with_topic("NORMAL", "").await, Running::start("").await.unwrap());
+    let hanging = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let servers =
+        format!("namesrvAddr = \"{};{};{}\"", hanging.local_addr().unwrap(), empty.namesrv, cluster.running.namesrv);
+    let proxy = Container::launch(Configuration::from_text(&proxy_table(&servers)).unwrap()).await.unwrap();
+    assert_eq!(Client::connect(&proxy, "c").await.code("QueryRoute", &route_of(TOPIC)).await, Code::Ok);
+}

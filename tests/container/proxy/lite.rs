@@ -1,0 +1,79 @@
+//! Lite topics, beside the broker and before it.
+
+use mqcontainer::proxy::api::*;
+
+use super::client::*;
+use super::*;
+
+async fn lite_cluster(proxy_keys: &str) -> Cluster {
+    let cluster =
+        Cluster::start(1, "enableLmq = true\nenableMultiDispatch = true", &format!("{ANY_WAIT}{proxy_keys}")).await;
+    cluster.topic(TOPIC, "LITE", 1, 6).await;
+    let attributes =
+        serde_json::json!({ "+lite.bind.topic": TOPIC, "+lite.sub.model": "Exclusive", "+lite.sub.client.quota": "2" });
+    cluster.group(serde_json::json!({ "attributes": attributes })).await;
+    cluster
+}
+
+fn subscription(names: &[&str]) -> SyncLiteSubscriptionRequest {
+    let lite_topic_set = names.iter().map(|name| (*name).to_owned()).collect();
+    SyncLiteSubscriptionRequest {
+        topic: Some(TOPIC.into()),
+        group: Some(GROUP.into()),
+        lite_topic_set,
+        ..Default::default()
+    }
+}
+
+fn lite(name: &str, body: &str) -> Message {
+    message_with(body, |system| system.lite_topic = Some(name.into()))
+}
+
+#[tokio::test]
+async fn a_lite_topic_goes_to_its_subscriber_until_another_takes_it() {
+    let cluster = lite_cluster("").await;
+    let remote = cluster.proxy("").await;
+    let (first, second) = (cluster.client("first").await, Client::connect(&remote, "second").await);
+    let (mut telemetry, _) = first.introduce(consumer(ClientType::LitePushConsumer)).await;
+    assert_eq!(first.code("SyncLiteSubscription", &subscription(&["chat"])).await, Code::Ok);
+    for (name, body) in [("other", "not ours"), ("chat", "hello"), ("chat", "bye")] {
+        first.send(lite(name, body)).await;
+    }
+    let failed = first.next(&push()).await;
+    let again = ChangeInvisibleDurationRequest {
+        lite_topic: Some("chat".into()),
+        ..change(system(&failed).receipt_handle(), 0)
+    };
+    assert_eq!(first.code("ChangeInvisibleDuration", &again).await, Code::Ok);
+    let got = first.next(&push()).await;
+    assert_eq!((&got.body[..], system(&got).lite_topic(), system(&got).delivery_attempt()), (&b"hello"[..], "chat", 2));
+    assert_eq!(first.ack(&got).await, Code::Ok);
+
+    let (_telemetry, settings) = second.introduce(consumer(ClientType::LiteSimpleConsumer)).await;
+    assert!(settings.is_some());
+    assert_eq!(second.code("SyncLiteSubscription", &subscription(&["chat"])).await, Code::Ok);
+    let lost = NotifyUnsubscribeLiteCommand { lite_topic: "chat".into() };
+    assert_eq!(telemetry.told().await, Some(telemetry_command::Command::NotifyUnsubscribeLiteCommand(lost)));
+    // Its subscription is the broker's, whichever Proxy it comes through.
+    remote.stop().await;
+    assert_eq!(cluster.client("second").await.next(&simple(HOUR)).await.body, "bye");
+}
+
+#[tokio::test]
+async fn lite_consumers_are_held_to_their_group() {
+    let cluster = lite_cluster("maxLiteRenewNumPerChannel = 0").await;
+    cluster.topic("other", "LITE", 1, 6).await;
+    let client = cluster.client("c").await;
+    assert_eq!(client.introduce(consumer(ClientType::PushConsumer)).await.0.status().await, "3");
+    for (code, request) in [
+        (Code::IllegalTopic, SyncLiteSubscriptionRequest { topic: Some("other".into()), ..subscription(&["a"]) }),
+        (Code::IllegalLiteTopic, subscription(&["a b"])),
+        (Code::LiteSubscriptionQuotaExceeded, subscription(&["a"; 303])),
+        (Code::Ok, subscription(&["a"])),
+    ] {
+        assert_eq!(client.code("SyncLiteSubscription", &request).await, code);
+    }
+    client.send(lite("a", "m")).await;
+    client.next(&push()).await;
+    assert_eq!(client.receive(&push()).await.0, Code::Forbidden);
+}
