@@ -37,6 +37,8 @@ struct Load {
 const LOADS: &[Load] = &[
     // A half message of 1 KiB and its commit.
     Load { name: "transaction", class: "Commit", conf: "" },
+    // A message of 1 KiB that is sent in a batch, popped by the push consumer and acknowledged by itself.
+    Load { name: "pop", class: "PopAck", conf: "defaultMessageRequestMode=POP" },
 ];
 
 /// Of each round, for the client's own compiler.

@@ -59,6 +59,13 @@ pub enum Action {
         /// What to look up.
         query: Box<Query>,
     },
+    /// Ask a NameServer for the queues of a topic, and answer with a client's share of them.
+    Assign {
+        /// Who waits.
+        to: RequestId,
+        /// Its share.
+        share: super::requests::assignment::Share,
+    },
     /// Read one record; comes back as `Event::RecordRead`.
     ReadRecord {
         /// Where it starts.
@@ -425,6 +432,10 @@ pub enum ConfigFile {
     DelayOffsets,
     /// `lmqConsumerOffset.json`, with `enableLmq` in the place of `consumerOffset.json`.
     LmqConsumerOffsets,
+    /// `messageRequestMode.json`, once an operator has set a mode.
+    RequestModes,
+    /// `consumerOrderInfo.json`, once somebody has popped.
+    OrderInfo,
 }
 
 impl ConfigFile {
@@ -441,6 +452,8 @@ impl ConfigFile {
             ConfigFile::ConsumerOffsets => "consumerOffset.json",
             ConfigFile::DelayOffsets => "delayOffset.json",
             ConfigFile::LmqConsumerOffsets => "lmqConsumerOffset.json",
+            ConfigFile::RequestModes => "messageRequestMode.json",
+            ConfigFile::OrderInfo => "consumerOrderInfo.json",
         }
     }
 

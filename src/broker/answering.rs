@@ -179,6 +179,8 @@ impl Core {
             ConfigFile::Groups => self.catalogue.groups.is_dirty(),
             ConfigFile::ConsumerOffsets | ConfigFile::LmqConsumerOffsets => self.consumption.offsets.is_dirty(),
             ConfigFile::DelayOffsets => self.schedule.delays.is_dirty(),
+            ConfigFile::RequestModes => self.consumption.modes.is_dirty(),
+            ConfigFile::OrderInfo => false,
         }
     }
 

@@ -35,9 +35,8 @@ use super::catalogue::uncommitted::Tables;
 use super::catch_up::CatchUp;
 use super::clients::Clients;
 use super::consumption::Consumption;
+use super::consumption::modes::RequestModes;
 use super::consumption::offsets::ConsumerOffsets;
-use super::consumption::pending_pulls::PendingPulls;
-use super::consumption::search::Filters;
 use super::error::Error;
 use super::event::{Event, Pulled};
 use super::leadership::Leadership;
@@ -80,6 +79,10 @@ pub struct Loaded {
     pub consumer_offsets: Option<Vec<u8>>,
     /// `delayOffset.json`.
     pub delay_offsets: Option<Vec<u8>>,
+    /// `messageRequestMode.json`.
+    pub request_modes: Option<Vec<u8>>,
+    /// `consumerOrderInfo.json`.
+    pub order_info: Option<Vec<u8>>,
     /// The epochs of its log, as they are on disk.
     pub epochs: Epochs,
     /// The slaves that a master had.
@@ -141,6 +144,7 @@ impl Core {
             // The directory was a member's once.
             offsets.hold_log_to(None);
         }
+        let modes = RequestModes::load(loaded.request_modes.as_deref()).map_err(in_file(ConfigFile::RequestModes))?;
         let levels: Vec<i64> =
             config.delay_levels.0.iter().map(|delay| i64::try_from(delay.as_millis()).unwrap_or(i64::MAX)).collect();
         let mut delays = Delays::new(time, &levels);
@@ -171,8 +175,8 @@ impl Core {
             turn: Turn::new(config, view, time),
             catalogue: Catalogue { topics, groups, tables: Tables::default(), creations: Creations::default() },
             clients: Clients::default(),
-            pops: Pops::default(),
-            consumption: Consumption { offsets, pending_pulls: PendingPulls::default(), filters: Filters::default() },
+            pops: Pops::new(loaded.order_info.clone()),
+            consumption: Consumption { offsets, modes, ..Consumption::default() },
             schedule: Schedule::new(delays),
             leadership,
             answers,

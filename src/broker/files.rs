@@ -25,6 +25,7 @@ use crate::protocol::topic_name;
 use super::action::ConfigFile;
 use super::catalogue::groups::Groups;
 use super::catalogue::topics::Topics;
+use super::consumption::modes::RequestModes;
 use super::consumption::offsets::ConsumerOffsets;
 use super::core::{Core, Loaded};
 use super::open::StartError;
@@ -74,6 +75,8 @@ pub(super) fn load(disk: &dyn Disk, store: &StoreOptions) -> Result<(Loaded, Vec
         groups: table(ConfigFile::Groups)?,
         consumer_offsets: table(ConfigFile::offsets(store))?,
         delay_offsets: table(ConfigFile::DelayOffsets)?,
+        request_modes: table(ConfigFile::RequestModes)?,
+        order_info: table(ConfigFile::OrderInfo)?,
         ..Loaded::default()
     };
     Ok((loaded, lost))
@@ -157,6 +160,9 @@ fn read(disk: &dyn Disk, path: &Path, file: ConfigFile) -> std::io::Result<Found
         ConfigFile::Groups => Groups::check(&content),
         ConfigFile::ConsumerOffsets | ConfigFile::LmqConsumerOffsets => ConsumerOffsets::from_json(&content).map(drop),
         ConfigFile::DelayOffsets => Delays::check(&content),
+        ConfigFile::RequestModes => RequestModes::load(Some(&content)).map(drop),
+        // Nothing is lost without it, so it keeps no broker from starting.
+        ConfigFile::OrderInfo => Ok(()),
     };
     Ok(match checked {
         Ok(()) => Found::Whole(content),
@@ -181,6 +187,8 @@ impl Core {
                 self.consumption.offsets.moved(now);
             }
             let restored = match file {
+                ConfigFile::RequestModes => "see to the modes of groups with mqadmin setConsumeMode".to_owned(),
+                ConfigFile::OrderInfo => "ordered messages that were popped may come again early".to_owned(),
                 file if *file != ConfigFile::DelayOffsets && self.turn.config.dledger.is_some() => {
                     "its changes are in the log of the group".to_owned()
                 }
@@ -213,6 +221,7 @@ impl Core {
             ConfigFile::Topics | ConfigFile::Groups => !queues.is_empty(),
             ConfigFile::ConsumerOffsets | ConfigFile::LmqConsumerOffsets => self.catalogue.groups.has_own(),
             ConfigFile::DelayOffsets => queues.iter().any(|(topic, _)| **topic == *topic_name::SCHEDULE),
+            ConfigFile::RequestModes | ConfigFile::OrderInfo => false,
         }
     }
 

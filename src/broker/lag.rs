@@ -9,6 +9,7 @@ use crate::protocol::ids::{Millis, QueueId, QueueOffset};
 use crate::protocol::topic_name;
 use crate::store::{Patience, ReadError, View};
 
+use super::consumption::leases::InFlight;
 use super::consumption::offsets::{QueueOffsets, TopicGroup};
 use super::snapshot::{OTHERS, PAIRS_SHOWN_MAX};
 
@@ -56,6 +57,8 @@ pub(super) struct Consumed {
     pub(super) queues: i32,
     pub(super) committed: QueueOffsets,
     pub(super) handed_out: QueueOffsets,
+    /// Of queues that it pops, where an offset does not say what is acknowledged.
+    pub(super) popped: OrderedMap<QueueId, InFlight>,
     /// Where it is in queues of which it has committed nothing.
     pub(super) begin: Begin,
 }
@@ -97,8 +100,11 @@ impl Consumed {
             };
             let at = self.committed.get(&queue).copied().unwrap_or(begin).max(range.min).min(range.max);
             let given = handed_out.unwrap_or(at).max(at).min(range.max);
-            lag.lag_messages += range.max - at;
-            lag.inflight_messages += given - at;
+            let (at, given, in_flight) = self.popped.get(&queue).map_or((at, given, given - at), |popped| {
+                (popped.oldest, popped.next.max(range.min).min(range.max), popped.messages)
+            });
+            lag.lag_messages += range.max - given + in_flight;
+            lag.inflight_messages += in_flight;
             lag.ready_messages += range.max - given;
             let mut older = |age: &mut Option<i64>, first: QueueOffset| {
                 if first < range.max {

@@ -83,7 +83,7 @@ pub use group::{Members, Presence};
 pub use handle::{Exit, Handle, Started};
 pub use links::link_options;
 pub use metadata::Fetched;
-pub use open::{Links, StartError, copies_anew, open, owner, start};
+pub use open::{Links, NameServers, StartError, copies_anew, open, owner, start};
 pub use raft::RaftStatus;
 pub use raft::entry::follower_id;
 pub use readers::delayed_units;

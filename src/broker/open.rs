@@ -91,6 +91,9 @@ pub enum StartError {
     Pool(#[from] crate::env::Full),
 }
 
+/// Gives the addresses of the NameServers, those that answer first.
+pub type NameServers = Box<dyn Fn() -> Vec<String> + Send + Sync>;
+
 /// How a broker meets the other members of its group.
 pub struct Links {
     /// Where they connect for the log.
@@ -103,6 +106,8 @@ pub struct Links {
     pub members: watch::Receiver<Option<Members>>,
     /// Takes messages for other masters.
     pub escapes: mailbox::Sender<Escaped>,
+    /// Who knows the queues that other brokers have of a topic.
+    pub name_servers: NameServers,
     /// Takes what a member of a DLedger group says to the others.
     pub envelopes: mailbox::Sender<Envelope>,
     /// The other members of its DLedger group that live in this process.
@@ -174,6 +179,7 @@ pub async fn start(
         upstream: links.upstream,
         client: links.client,
         escapes: links.escapes,
+        name_servers: links.name_servers,
         posts: posted,
         envelopes: links.envelopes,
         local_links: links.local_links,

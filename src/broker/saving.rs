@@ -43,16 +43,22 @@ impl Core {
             self.catalogue.tables.saving(ConfigFile::Groups);
             actions.push(Action::Persist { file: ConfigFile::Groups, content });
         }
+        if self.answers.files.start(ConfigFile::RequestModes, self.consumption.modes.is_dirty()) {
+            actions
+                .push(Action::Persist { file: ConfigFile::RequestModes, content: self.consumption.modes.persisting() });
+        }
     }
 
     /// The last state of every file, written when the broker stops; whatever was under way has ended by then.
     pub(super) fn final_files(&mut self) -> Vec<(ConfigFile, Vec<u8>)> {
-        vec![
+        let mut files = vec![
             (ConfigFile::Topics, self.catalogue.topics.persisting()),
             (ConfigFile::Groups, self.catalogue.groups.persisting()),
             (ConfigFile::offsets(&self.turn.config.store), self.consumption.offsets.persisting()),
             (ConfigFile::DelayOffsets, self.schedule.delays.persisting(self.turn.time.wall)),
-        ]
+        ];
+        files.extend(self.pops.order_file(self.turn.time.wall).map(|content| (ConfigFile::OrderInfo, content)));
+        files
     }
 }
 

@@ -14,6 +14,7 @@ use crate::ordered::OrderedMap;
 use crate::protocol::body::heartbeat::{ConsumeType, MessageModel};
 use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::ids::{BrokerIdentity, Millis, Now, QueueId, QueueOffset};
+use crate::protocol::pop::Source;
 use crate::protocol::sys_flag::perm;
 use crate::protocol::topic_name;
 use crate::store::Usage;
@@ -99,6 +100,8 @@ pub struct Snapshot {
     pub creations: Vec<(Creation, bool, CreationTimes)>,
     /// Pulls that wait for a message.
     pub held_pulls: usize,
+    /// None where nobody pops.
+    pub pops: Option<super::pop::PopFigures>,
     /// Answers that wait for a sync or for followers.
     pub flush_waiters: usize,
     /// Followers that keep up.
@@ -244,7 +247,8 @@ impl Core {
             pulls_missed: self.stats.missed.total(),
             put_latency: self.stats.put_latency().clone(),
             creations: self.catalogue.creations.times().collect(),
-            held_pulls: self.consumption.pending_pulls.len(),
+            held_pulls: self.consumption.pending_pulls.len() + self.pops.held(),
+            pops: self.pops.figures(now),
             flush_waiters: self.answers.waiters.len(),
             replicas_in_sync: self.replicas_in_sync(),
             replicas_expected: self.replicas_expected(),
@@ -372,7 +376,8 @@ impl Core {
             let group = self.clients.consumers.last_known(&pair.group);
             // Who consumes other topics now has left this one. A consumer that is told its queues subscribes to nothing.
             let has_left = group.is_some_and(|group| {
-                !group.subscriptions.is_empty() && !group.subscriptions.contains_key(&*pair.topic)
+                let topic = Source::popped_topic(&pair.topic, &pair.group);
+                !group.subscriptions.is_empty() && !group.subscriptions.contains_key(topic)
             });
             if !has_left && (group.is_some() || self.catalogue.groups.get(&pair.group).is_some()) {
                 found.extend(self.consumed_by(pair, group, Some(committed), handed_out));
@@ -427,6 +432,7 @@ impl Core {
             queues: topic.write_queue_nums,
             committed: committed.cloned().unwrap_or_default(),
             handed_out: handed_out.cloned().unwrap_or_default(),
+            popped: self.pops.leases().map(|leases| leases.in_flight(pair, committed)).unwrap_or_default(),
             begin,
         })
     }
@@ -451,6 +457,7 @@ fn expected_kind(topic: &str, config: &TopicConfig) -> Option<MessageKind> {
         _ if topic_name::is_retry(topic) => MessageKind::Delay,
         Some("DELAY") => MessageKind::Delay,
         Some("FIFO") => MessageKind::Fifo,
+        Some("PRIORITY") => MessageKind::Priority,
         _ => MessageKind::Normal,
     })
 }

@@ -33,12 +33,14 @@ pub(super) fn sources(owner: &Owner, broker: &Arc<Snapshot>) -> Vec<Source> {
         Box::new(move |page| {
             add_incoming(page, &owner, piece_of(&broker.incoming, start));
             add_outgoing(page, &owner, piece_of(&broker.outgoing, start));
+            add_popped(page, &owner, piece_of(&broker.outgoing, start));
             add_lags(page, &owner, piece_of(&broker.lags, start));
         })
     };
     let longest = broker.incoming.len().max(broker.outgoing.len()).max(broker.lags.len());
     let whole =
-        [add_broker, add_replication, add_store, add_timers, add_transactions, add_creations, add_clients].map(source);
+        [add_broker, add_replication, add_store, add_pops, add_timers, add_transactions, add_creations, add_clients]
+            .map(source);
     whole.into_iter().chain((0..longest).step_by(PIECE).map(piece)).collect()
 }
 
@@ -211,6 +213,26 @@ fn add_clients(page: &mut Exposition, owner: &Owner, broker: &Snapshot) {
     for ((group, (language, version), mode, is_system), connections) in consuming {
         let labels = [group, &language, &version, mode, word(is_system), PROTOCOL];
         page.add(&series::CONSUMER_CONNECTIONS, Some(owner), &labels, count(connections as u64));
+    }
+}
+
+fn add_pops(page: &mut Exposition, owner: &Owner, broker: &Snapshot) {
+    let Some(pops) = broker.pops else { return };
+    page.add(&series::POP_CHECKPOINTS, Some(owner), &[], count(pops.checkpoints as u64));
+    page.add(&series::POP_REVIVE_LAG, Some(owner), &["0"], count(pops.overdue as u64));
+    page.add(&series::POP_REVIVE_LATENCY, Some(owner), &["0"], count(pops.overdue_millis));
+}
+
+fn add_popped(page: &mut Exposition, owner: &Owner, pairs: &[GroupCounts]) {
+    if !page.wants(&[&series::POP_REVIVE_IN, &series::POP_REVIVE_RETRY]) {
+        return;
+    }
+    for GroupCounts { group, topic, totals, .. } in pairs {
+        if totals.checkpoints + totals.acks + totals.revived > 0 {
+            page.add(&series::POP_REVIVE_IN, Some(owner), &[group, topic, "CK", "PUT_OK"], count(totals.checkpoints));
+            page.add(&series::POP_REVIVE_IN, Some(owner), &[group, topic, "ACK", "PUT_OK"], count(totals.acks));
+            page.add(&series::POP_REVIVE_RETRY, Some(owner), &[group, topic, "PUT_OK"], count(totals.revived));
+        }
     }
 }
 

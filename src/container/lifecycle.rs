@@ -269,6 +269,7 @@ impl Living {
             upstream: Arc::clone(&self.upstream),
             members: known_members,
             escapes,
+            name_servers: self.shared.registrar.name_servers(),
             envelopes: self.shared.members.envelopes(),
             local_links,
         };

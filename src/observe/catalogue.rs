@@ -102,6 +102,16 @@ families! {
         "Connections of producers.";
     CONSUMER_CONNECTIONS = "rocketmq_consumer_connections" Gauge Broker ["consumer_group", "language", "version", "consume_mode", "is_system", "protocol_type"]
         "Connections of consumers.";
+    POP_REVIVE_IN = "rocketmq_pop_revive_in_message_total" Counter Broker ["consumer_group", "topic", "revive_message_type", "put_status"]
+        "Checkpoints of pops (CK) and acknowledged messages (ACK); a change of the invisible time is one of each.";
+    POP_REVIVE_RETRY = "rocketmq_pop_revive_retry_messages_total" Counter Broker ["consumer_group", "topic", "put_status"]
+        "Popped messages that were not acknowledged in time and went to their retry topic.";
+    POP_CHECKPOINTS = "rocketmq_pop_checkpoint_buffer_size" Gauge Broker []
+        "Checkpoints with messages that are not acknowledged.";
+    POP_REVIVE_LAG = "rocketmq_pop_revive_lag_milliseconds" Gauge Broker ["queue_id"]
+        "Checkpoints whose invisible time is over and whose messages have not come again yet; a count, in Java too.";
+    POP_REVIVE_LATENCY = "rocketmq_pop_revive_latency_milliseconds" Gauge Broker ["queue_id"]
+        "For how long the oldest of them has been overdue.";
     CONSUMER_LAG_MESSAGES = "rocketmq_consumer_lag_messages" Gauge Broker ["consumer_group", "topic", "is_retry", "is_system"]
         "Messages stored and not consumed by the group.";
     CONSUMER_INFLIGHT_MESSAGES = "rocketmq_consumer_inflight_messages" Gauge Broker ["consumer_group", "topic", "is_retry", "is_system"]

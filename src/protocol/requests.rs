@@ -167,6 +167,8 @@ table! {
         ACK_MESSAGE                              | Control | Lock;
         BATCH_ACK_MESSAGE                        | Control | Lock;
         CHANGE_MESSAGE_INVISIBLETIME             | Control | Lock;
+        QUERY_ASSIGNMENT                         | Control | Nothing;
+        SET_MESSAGE_REQUEST_MODE                 | Control | Tables;
         POLLING_INFO                             | Control | Lock;
 
         // Messages and queues
@@ -352,7 +354,6 @@ mod tests {
     const REFUSED: &[&[i32]] = &[
         // POP in RocksDB.
         &[POP_ROLLBACK],
-        &[QUERY_ASSIGNMENT, SET_MESSAGE_REQUEST_MODE],
         // Access.
         &[
             AUTH_CREATE_USER,

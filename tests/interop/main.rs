@@ -30,6 +30,7 @@ mod go;
 mod java_namesrv;
 mod lite_topics;
 mod order;
+mod pop;
 mod prometheus;
 mod replication;
 mod reply;

@@ -258,6 +258,7 @@ pub async fn start(
         upstream: Arc::new(watch::channel(Upstream::default()).0),
         members: watch::channel(None).1,
         escapes: mailbox::bounded(1).0,
+        name_servers: Box::new(Vec::new),
         envelopes,
         local_links,
     };

@@ -31,6 +31,7 @@ mod invariants;
 mod load;
 mod member;
 mod network;
+mod pops;
 mod seeds;
 mod surroundings;
 mod timers;

@@ -57,6 +57,7 @@ impl Host for Shell {
                     self.parts.readers.query(query, slot);
                 }
             }
+            Action::Assign { to, share } => self.assign(to, share),
             Action::ReadRecord { at, then } => self.parts.readers.record(at, then),
             Action::ReadDelayed { level, from } => self.parts.readers.delayed(level, from),
             Action::Scan(scan) => self.parts.readers.scan(scan),

@@ -10,6 +10,7 @@
 //!
 //! Must not decide: what a request means is the core's business, what a disk does the store's, what comes first the machine's.
 
+mod assignment;
 mod calls;
 mod connections;
 mod controlled;
@@ -118,6 +119,7 @@ pub(super) struct Parts {
     pub(super) client: Client,
     /// Brings messages to other masters.
     pub(super) escapes: Sender<Escaped>,
+    pub(super) name_servers: super::open::NameServers,
     /// What other members of a DLedger group say.
     pub(super) posts: Receiver<crate::raft::Event>,
     /// What is said to them.

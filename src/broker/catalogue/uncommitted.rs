@@ -107,6 +107,7 @@ impl Tables {
             ConfigFile::Topics => Some(&mut self.topics),
             ConfigFile::Groups => Some(&mut self.groups),
             ConfigFile::ConsumerOffsets | ConfigFile::LmqConsumerOffsets | ConfigFile::DelayOffsets => None,
+            ConfigFile::RequestModes | ConfigFile::OrderInfo => None,
         }
     }
 }

@@ -3,11 +3,13 @@
 //! Must not know: who is connected, topics, delay levels, who leads, who waits for another answer.
 
 pub mod leases;
+pub mod modes;
 pub mod offsets;
 pub mod pending_pulls;
 pub mod rewinds;
 pub mod search;
 
+use modes::RequestModes;
 use offsets::ConsumerOffsets;
 use pending_pulls::PendingPulls;
 use search::Filters;
@@ -21,4 +23,6 @@ pub struct Consumption {
     pub pending_pulls: PendingPulls,
     /// What consumers filter by.
     pub filters: Filters,
+    /// `messageRequestMode.json`.
+    pub modes: RequestModes,
 }

@@ -37,6 +37,7 @@ impl Core {
                     self.stats.remove_group(&group);
                 }
             }
+            Fetched::RequestModes(table) => self.consumption.modes.adopt(table),
             // What consumers and delay levels have done here is further than what the master knows; it takes that over when it joins.
             Fetched::ConsumerOffsets(_) | Fetched::DelayOffsets(_) if self.leadership.part.is_acting() => {}
             Fetched::ConsumerOffsets(offsets) => self.consumption.offsets.adopt(*offsets),

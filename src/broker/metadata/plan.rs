@@ -60,6 +60,8 @@ pub enum Fetched {
     ConsumerOffsets(Box<ConsumerOffsets>),
     /// `delayOffset.json` of the master.
     DelayOffsets(Vec<u8>),
+    /// Which groups pop.
+    RequestModes(crate::protocol::body::assignment::MessageRequestModeTable),
 }
 
 /// What an answer led to.

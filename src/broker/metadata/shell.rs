@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::plan::{Outcome, Plan};
+use super::plan::{Fetched, Outcome, Plan};
 use super::watch::WAIT;
 use crate::broker::Upstream;
 use crate::broker::actor::Inbound;
@@ -14,12 +14,18 @@ use crate::broker::event::Event;
 use crate::config::Broker;
 use crate::env::Clock;
 use crate::env::mailbox::Sender;
+use crate::protocol::codes::request;
+use crate::protocol::command::Command;
 use crate::protocol::ids::{BrokerId, BrokerIdentity};
+use crate::protocol::json;
 use crate::remoting::Client;
 use crate::replication::sender::LogState;
 
 /// How long the master may take for one answer (Java: 3 s for offsets, 30 s for topics and groups).
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How often it is asked for the modes of groups, which operators change seldom.
+const MODES_PERIOD: Duration = Duration::from_secs(3);
 
 /// Follows the master of one slave until the slave's actor ends.
 pub(in crate::broker) struct Follower {
@@ -57,7 +63,25 @@ impl Follower {
             tokio::select! {
                 () = ended.closed() => return,
                 () = self.follow(address.as_deref()) => return,
+                () = self.follow_modes(address.as_deref()) => return,
                 moved = moved(self.upstream.clone(), address.as_ref()) => if !moved { return },
+            }
+        }
+    }
+
+    /// Asks one master which groups pop; ends with the actor. One before 5.0 does not know, and is asked in vain.
+    async fn follow_modes(&self, master: Option<&str>) {
+        let Some(master) = master else { return std::future::pending().await };
+        loop {
+            tokio::time::sleep(MODES_PERIOD).await;
+            let question = Command { code: request::GET_ALL_MESSAGE_REQUEST_MODE, ..Command::default() };
+            let is_following = is_copied(&self.log.borrow(), 0);
+            if is_following
+                && let Ok(answer) = self.client.call(master, question, ANSWER_TIMEOUT).await
+                && let Ok(table) = json::from_java(&answer.body.to_bytes())
+                && self.results.send(Inbound::Event(Event::Fetched(Fetched::RequestModes(table)))).await.is_err()
+            {
+                return;
             }
         }
     }

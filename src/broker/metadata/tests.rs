@@ -58,6 +58,7 @@ fn tables(fetched: &[Fetched]) -> Vec<(Table, usize)> {
         Fetched::Groups(groups) => (Table::Groups, groups.subscription_group_table.len()),
         Fetched::ConsumerOffsets(offsets) => (Table::ConsumerOffsets, offsets.iter().count()),
         Fetched::DelayOffsets(_) => (Table::DelayOffsets, 0),
+        Fetched::RequestModes(_) => unreachable!("the plan does not ask for them"),
     };
     fetched.iter().map(table).collect()
 }

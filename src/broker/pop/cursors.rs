@@ -2,7 +2,7 @@
 
 use super::tenure::Tenure;
 use super::{Context, Notice};
-use crate::broker::consumption::leases::{Cursor, GroupQueue};
+use crate::broker::consumption::leases::{Cursor, GroupQueue, order_file};
 use crate::broker::turn::Turn;
 use crate::protocol::ids::QueueOffset;
 use crate::protocol::topic_name;
@@ -94,6 +94,26 @@ impl Tenure {
                 // The log may have copies in a retry topic that are not safe yet.
                 self.commits.copied(self.leases.cursor_mut(&queue), cx.turn.view.log_range().0);
                 self.moved(&queue, cx);
+            }
+        }
+    }
+
+    /// What Java's file says of a queue counts when the log knows no better and the group still stands there.
+    pub fn take_over_ordered(&mut self, content: &[u8], cx: &Context<'_>) {
+        let queues = order_file::read(content, cx.turn.time).unwrap_or_else(|error| {
+            tracing::warn!(broker = %cx.turn.identity, %error, "consumerOrderInfo.json not read: ordered messages may come again early");
+            Vec::new()
+        });
+        for checkpoints in queues {
+            let (Some(first), Some(last)) = (checkpoints.first(), checkpoints.last()) else { continue };
+            let (queue, first, last) = (&first.stamp.queue, first.stamp.start, last.stamp.start);
+            if cx.consumption.offsets.committed(&queue.pair, queue.id) == Some(first)
+                && last < cx.turn.view.queue_range(&queue.pair.topic, queue.id).max
+                && self.leases.cursor(queue).is_none_or(|cursor| cursor.next == first)
+            {
+                self.adopt_cursor(queue, first, cx);
+                self.leases.cursor_mut(queue).next = last + 1;
+                checkpoints.into_iter().for_each(|checkpoint| self.lease(checkpoint));
             }
         }
     }

@@ -63,6 +63,9 @@ pub fn upkeep(core: &mut Core, actions: &mut Vec<Action>) {
     pops.follow_role(delivers, &mut cx);
     if let Some(tenure) = &mut pops.tenure {
         tenure.read_log(&mut cx);
+        if let Some(content) = pops.order_file.take_if(|_| tenure.is_loaded) {
+            tenure.take_over_ordered(&content, &cx);
+        }
     }
     pops.serve_early(&mut cx);
     if pops.tenure.as_ref().is_none_or(|tenure| !tenure.is_loaded || tenure.is_idle() && pops.notices.is_empty()) {
@@ -134,7 +137,7 @@ fn progress(core: &Core) -> Progress {
     Progress {
         safe: if core.turn.is_slave() { everything } else { view.dispatched().min(view.flushed()).min(reached) },
         answered: if core.answers.waiters.is_empty() { everything } else { reached },
-        timers_fired: core.turn.time.wall.plus(-1_000),
+        timers_fired: view.timers_delivered_until().min(core.turn.time.wall),
     }
 }
 

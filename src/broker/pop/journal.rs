@@ -22,7 +22,7 @@ use crate::store::{Append, NewMessage};
 const MERGED_WITHIN: usize = 32;
 
 /// A start reads so many records of the revive topic, and [`RECORDS_PER_CHECKPOINT`] for each that is alive; older checkpoints are written again.
-const REPLAYED_RECORDS: i64 = 20_000;
+pub(super) const REPLAYED_RECORDS: i64 = 8_192;
 const RECORDS_PER_CHECKPOINT: i64 = 4;
 
 /// Checkpoints that one round writes again at most.
@@ -90,19 +90,10 @@ impl Journal {
 impl Tenure {
     /// Puts messages in flight; leases that they had end.
     pub fn lease(&mut self, mut checkpoint: Checkpoint) {
-        let queue = &checkpoint.stamp.queue;
-        for lease in &checkpoint.leases {
-            let Some((_, before, _)) = self.leases.find(queue, lease.offset) else { continue };
-            // Unless it is written, the log knows of them by their old checkpoints only.
-            checkpoint.anchors.extend_from_slice(&before.anchors);
-            self.release(queue, lease.offset);
-        }
-        if self.writes {
-            checkpoint.anchors = smallvec![(OWN_QUEUE, self.log.read_to(OWN_QUEUE))];
-        } else {
-            checkpoint.pins = true;
-            checkpoint.anchors.sort_unstable();
-            checkpoint.anchors.dedup_by_key(|(queue, _)| *queue);
+        checkpoint.leases.iter().for_each(|lease| self.release(&checkpoint.stamp.queue, lease.offset));
+        match self.writes {
+            true => checkpoint.anchor(self.log.read_to(OWN_QUEUE)),
+            false => checkpoint.pins = true,
         }
         let id = self.leases.insert(checkpoint);
         self.journal.checkpoints.insert(id, true);
@@ -119,10 +110,7 @@ impl Tenure {
 
     /// Writes a checkpoint again, so that its older records are not needed.
     pub fn rewrite(&mut self, id: CheckpointId) {
-        self.leases.update(id, |checkpoint| {
-            let queue = checkpoint.stamp.revive_queue;
-            checkpoint.anchors = smallvec![(queue, self.log.read_to(queue))];
-        });
+        self.leases.update(id, |checkpoint| checkpoint.anchor(self.log.read_to(checkpoint.stamp.revive_queue)));
         self.journal.checkpoints.entry(id).or_insert(false);
     }
 
@@ -161,6 +149,7 @@ impl Tenure {
             let Some(checkpoint) = self.leases.get(*id) else { continue };
             let next = self.leases.cursor(&checkpoint.stamp.queue).map(|cursor| cursor.next);
             records.push(writer.checkpoint(checkpoint, next.unwrap_or_default()));
+            cx.stats.checkpointed(cx.turn.time.steady, &checkpoint.stamp.queue.pair);
             if *is_new && records::is_long(&checkpoint.stamp) {
                 records.extend(as_timer(cx.turn, writer.timed_checkpoint(checkpoint)));
             }
@@ -170,6 +159,10 @@ impl Tenure {
                 records.extend(as_timer(cx.turn, writer.timed_ack(stamp, offsets)));
             }
             records.push(writer.ack(stamp, offsets));
+            // Leases that end with their topic or group are no acks.
+            if self.leases.cursor(&stamp.queue).is_some() {
+                cx.stats.acknowledged(cx.turn.time.steady, &stamp.queue.pair, offsets.len() as u64);
+            }
         }
         records
     }

@@ -16,6 +16,7 @@
 mod acks;
 mod cursors;
 mod entry;
+mod figures;
 mod granting;
 mod journal;
 mod planning;
@@ -34,7 +35,7 @@ use std::sync::Arc;
 use super::action::{Action, RequestId};
 use super::catalogue::Catalogue;
 use super::consumption::Consumption;
-use super::consumption::leases::{CheckpointId, GroupQueue, Lease, Leases};
+use super::consumption::leases::{CheckpointId, GroupQueue, Lease, Leases, order_file};
 use super::consumption::offsets::TopicGroup;
 use super::core::Client;
 use super::stats::Stats;
@@ -43,6 +44,7 @@ use crate::protocol::command::Command;
 use crate::protocol::ids::{Millis, Moment, PhysicalOffset, QueueId};
 
 pub(super) use entry::{appended, request, scanned, upkeep};
+pub use figures::PopFigures;
 use tenure::Tenure;
 
 /// POP at one broker.
@@ -58,9 +60,23 @@ pub struct Pops {
     early: VecDeque<Early>,
     /// What operators have done since the last upkeep of a tenure.
     notices: Vec<Notice>,
+    /// `consumerOrderInfo.json`, until a tenure has taken it over.
+    order_file: Option<Vec<u8>>,
 }
 
 impl Pops {
+    /// Of a broker that starts with this `consumerOrderInfo.json`.
+    #[must_use]
+    pub fn new(order_file: Option<Vec<u8>>) -> Pops {
+        Pops { order_file, ..Pops::default() }
+    }
+
+    /// What that file is to hold when the broker stops; none where nobody has popped.
+    #[must_use]
+    pub fn order_file(&self, now: Millis) -> Option<Vec<u8>> {
+        self.leases().filter(|leases| !leases.cursors().is_empty()).map(|leases| order_file::write(leases, now))
+    }
+
     /// The messages in flight, where consumers are served.
     #[must_use]
     pub fn leases(&self) -> Option<&Leases> {

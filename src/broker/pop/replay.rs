@@ -190,7 +190,7 @@ impl Tenure {
     }
 
     /// Of two checkpoints with one message the later pop counts. Of one checkpoint the later record does, unless it is only the twin.
-    pub fn restore(&mut self, mut checkpoint: Checkpoint, next: Option<QueueOffset>, cx: &Context<'_>) {
+    fn restore(&mut self, mut checkpoint: Checkpoint, next: Option<QueueOffset>, cx: &Context<'_>) {
         let stamp = &checkpoint.stamp;
         if self.is_loaded {
             self.adopt_cursor(&stamp.queue, stamp.start, cx);

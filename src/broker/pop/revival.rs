@@ -20,7 +20,7 @@ use crate::broker::event::Event;
 use crate::broker::scan::Scan;
 use crate::broker::turn::Turn;
 use crate::protocol::body::topic::TopicConfig;
-use crate::protocol::ids::{Millis, Moment, PhysicalOffset, QueueId};
+use crate::protocol::ids::{Millis, Moment, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::pop::Source;
 use crate::protocol::properties::{self, key};
 use crate::protocol::record::{BodyCrc, RecordView};
@@ -201,6 +201,7 @@ impl Tenure {
         let Ok(appended) = result else { return self.show(id) };
         let bytes = appended.physical.get(1).map_or(0, |ack| *ack - appended.physical[0]);
         cx.stats.put(cx.turn.time.steady, topic, None, 1, bytes.unsigned_abs());
+        cx.stats.revived(&queue.pair);
         self.leases.release(&queue, lease.offset);
         self.commits.copied(self.leases.cursor_mut(&queue), lease.physical);
         self.moved(&queue, cx);
@@ -238,15 +239,10 @@ fn copy_of(record: &Bytes, turn: &Turn) -> Option<(NewMessage, String)> {
     let copy = NewMessage {
         topic: topic_name::POP_KEPT.into(),
         queue: QueueId(0),
-        flag: stored.flag,
         sys_flag: sys_flag::with_transaction(stored.sys_flag, sys_flag::TRANSACTION_NONE),
-        born: stored.born_timestamp,
-        born_host: stored.born_host,
         store_host: turn.store_host(),
-        reconsume_times: stored.reconsume_times,
         prepared_transaction_offset: PhysicalOffset(0),
-        properties: Bytes::new(),
-        body: record.slice_ref(stored.body),
+        ..NewMessage::of_record(&stored, record)
     };
     Some((copy, text))
 }
@@ -264,13 +260,19 @@ fn retry_queue(GroupQueue { pair, id }: &GroupQueue, cx: &mut Context<'_>) -> Op
     cx.catalogue.check_open(cx.turn, &name).ok()?;
     let (_, popped) = cx.catalogue.topics.get(Source::popped_topic(&pair.topic, &pair.group))?;
     let queues = if options.separate_retry_queues { popped.write_queue_nums.max(1) } else { 1 };
+    let is_new = cx.catalogue.topics.get(&name).is_none() && cx.turn.view.queue_range(&name, QueueId(0)).max.0 == 0;
     let (name, config) = cx.catalogue.topics.ensure(now, &name, queues, false, 0)?;
     if config.read_queue_nums < queues {
         cx.catalogue
             .topics
             .put(now, TopicConfig { read_queue_nums: queues, write_queue_nums: queues, ..(*config).clone() });
     }
-    Some((name, if id.0 < queues { *id } else { QueueId(0) }))
+    let id = if id.0 < queues { *id } else { QueueId(0) };
+    // So that its lag is told before the group pops again.
+    if is_new {
+        cx.consumption.offsets.commit(now, &name, &pair.group, QueueId(0), QueueOffset(0));
+    }
+    Some((name, id))
 }
 
 #[derive(Debug)]

@@ -7,7 +7,9 @@ use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::ids::Millis;
 
-use super::{Outcome, broker_admin, consume_queue_admin, group_admin, runtime_info, stats_admin, timer, topic_admin};
+use super::{
+    Outcome, assignment, broker_admin, consume_queue_admin, group_admin, runtime_info, stats_admin, timer, topic_admin,
+};
 
 impl Core {
     /// Every code that is not on the path of messages; an unknown one is refused.
@@ -26,6 +28,11 @@ impl Core {
             request::GET_CONSUMER_RUNNING_INFO => self.forward_running_info(to, command, actions),
             request::INVOKE_BROKER_TO_GET_CONSUMER_STATUS => self.consumer_status(to, command, actions),
             request::CONSUME_MESSAGE_DIRECTLY => self.consume_directly(to, command, actions),
+            request::QUERY_ASSIGNMENT => {
+                let share = assignment::share(&self.clients, &self.consumption, &self.turn, command)?;
+                actions.push(Action::Assign { to, share });
+                Ok(Outcome::Later)
+            }
             request::GET_BROKER_HA_STATUS => Ok(self.ha_status().into()),
             request::EXCHANGE_BROKER_HA_INFO => Ok(self.exchange_ha_info(command, actions)?.into()),
             request::RESET_MASTER_FLUSH_OFFSET => Ok(self.reset_master_flush_offset(command)?.into()),
@@ -87,7 +94,8 @@ impl Core {
             request::GET_BROKER_RUNTIME_INFO => runtime_info::runtime_info(schedule, stats, turn).into(),
             request::GET_ALL_CONSUMER_OFFSET => broker_admin::all_consumer_offsets(consumption).into(),
             request::GET_ALL_DELAY_OFFSET => broker_admin::all_delay_offsets(schedule).into(),
-            request::GET_ALL_MESSAGE_REQUEST_MODE => broker_admin::no_request_modes().into(),
+            request::GET_ALL_MESSAGE_REQUEST_MODE => super::ok_json(consumption.modes.table()).into(),
+            request::SET_MESSAGE_REQUEST_MODE => assignment::set_mode(catalogue, consumption, turn, command)?.into(),
             request::GET_TIMER_CHECK_POINT => timer::checkpoint(turn).into(),
             request::GET_TIMER_METRICS => timer::metrics(catalogue, turn).into(),
             code => return Err(crate::broker::left_out::refusal(code)),

@@ -10,13 +10,12 @@ use crate::broker::core::{Client, Core};
 use crate::broker::error::Error;
 use crate::broker::schedule::Schedule;
 use crate::config::{Change, Errors};
-use crate::protocol::body::assignment::MessageRequestModeTable;
 use crate::protocol::command::Command;
 use crate::protocol::headers::broker_admin::BrokerConfigResponse;
 use crate::protocol::ids::Millis;
 use crate::protocol::json;
 
-use super::{Outcome, ok, ok_json};
+use super::{Outcome, ok};
 
 impl Core {
     /// UPDATE_BROKER_CONFIG: all keys of the request or none. Keys that the broker has from its own properties file are
@@ -78,11 +77,6 @@ pub(super) fn all_consumer_offsets(consumption: &Consumption) -> Command {
 /// GET_ALL_DELAY_OFFSET: what a Java slave copies.
 pub(super) fn all_delay_offsets(schedule: &Schedule) -> Command {
     Command { body: schedule.delays.to_json().into(), ..ok() }
-}
-
-/// GET_ALL_MESSAGE_REQUEST_MODE: every group pulls.
-pub(super) fn no_request_modes() -> Command {
-    ok_json(&MessageRequestModeTable::default())
 }
 
 /// Java accepts any key it has a setter for; here a request is refused when a part of it would have no effect.

@@ -7,6 +7,7 @@
 //! ```
 
 mod admin;
+pub mod assignment;
 mod broker_admin;
 mod cleaning;
 pub mod client;

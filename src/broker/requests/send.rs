@@ -157,14 +157,19 @@ impl Core {
         let given = header.properties.unwrap_or_default();
         let directives = Directives::of(given);
         let is_half = super::transaction::begins(header, &directives)?;
-        let asked = if header.queue_id.0 < 0 { self.next_queue(config.write_queue_nums) } else { header.queue_id };
+        let mut asked = if header.queue_id.0 < 0 { self.next_queue(config.write_queue_nums) } else { header.queue_id };
         let mut properties = self.with_room_for_brokers(given);
         crate::broker::lite::route(&self.turn, config, &mut properties)?;
         let dead = self.redirect_retry(header, command, &mut properties)?;
         let delay_level = if dead.is_some() { 0 } else { directives.delay_level };
         let (mut topic, mut queue) = dead.unwrap_or((topic, asked));
         let unique_key = self.complete_properties(now, &directives, &mut properties);
-        let kind = if is_half { MessageKind::Transaction } else { message_kind(&directives, delay_level) };
+        let mut kind = if is_half { MessageKind::Transaction } else { message_kind(&directives, delay_level) };
+        if given.contains(key::PRIORITY)
+            && let Some(by_priority) = priority_queue(kind, &topic, config, &mut properties)
+        {
+            (asked, queue, kind) = (by_priority, by_priority, MessageKind::Priority);
+        }
         let goal = self.goal(directives.waits_for_store)?;
         self.delay(delay_level, &mut topic, &mut queue, &mut properties);
         let mut message = NewMessage {
@@ -397,6 +402,17 @@ pub(super) fn sys_flag_of(header: &SendRequest<'_>, config: &TopicConfig) -> i32
     let multi_tag = config.topic_filter_type == crate::protocol::body::topic::TopicFilterType::MultiTag;
     let given = sys_flag::with_transaction(header.sys_flag, sys_flag::TRANSACTION_NONE);
     given | if multi_tag { sys_flag::MULTI_TAGS } else { 0 }
+}
+
+/// Each queue is a priority, the last one all higher ones too, whatever the topic's type. A message of another kind loses its priority.
+fn priority_queue(kind: MessageKind, topic: &str, config: &TopicConfig, properties: &mut String) -> Option<QueueId> {
+    let priority: i32 = properties::get(properties, key::PRIORITY)?.parse().ok().filter(|priority| *priority >= 0)?;
+    if kind != MessageKind::Normal {
+        properties::remove(properties, key::PRIORITY);
+        return None;
+    }
+    // A dead letter has left the topic that it was sent to.
+    (topic == config.topic_name).then(|| QueueId(priority.min(config.write_queue_nums - 1).max(0)))
 }
 
 pub(super) fn message_kind(given: &Directives<'_>, delay_level: i32) -> MessageKind {

@@ -13,12 +13,14 @@ pub enum MessageKind {
     Delay,
     /// A half message.
     Transaction,
+    /// With a priority.
+    Priority,
 }
 
 impl MessageKind {
     /// All of them.
-    pub const ALL: [MessageKind; 4] =
-        [MessageKind::Normal, MessageKind::Fifo, MessageKind::Delay, MessageKind::Transaction];
+    pub const ALL: [MessageKind; 5] =
+        [MessageKind::Normal, MessageKind::Fifo, MessageKind::Delay, MessageKind::Transaction, MessageKind::Priority];
 
     /// The label's value.
     #[must_use]
@@ -28,6 +30,7 @@ impl MessageKind {
             MessageKind::Fifo => "fifo",
             MessageKind::Delay => "delay",
             MessageKind::Transaction => "transaction",
+            MessageKind::Priority => "priority",
         }
     }
 }
@@ -111,6 +114,12 @@ pub struct GroupTotals {
     pub sent_back: u64,
     /// Messages that went to the dead letter queue.
     pub dead: u64,
+    /// Checkpoints of popped messages that were written.
+    pub checkpoints: u64,
+    /// Messages of those that were acknowledged or got another invisible time.
+    pub acks: u64,
+    /// And those that went to the retry topic.
+    pub revived: u64,
 }
 
 impl GroupTotals {
@@ -119,6 +128,9 @@ impl GroupTotals {
         self.bytes += more.bytes;
         self.sent_back += more.sent_back;
         self.dead += more.dead;
+        self.checkpoints += more.checkpoints;
+        self.acks += more.acks;
+        self.revived += more.revived;
     }
 }
 
@@ -128,6 +140,8 @@ pub struct GroupStats {
     pub(super) get_nums: Series,
     pub(super) get_size: Series,
     pub(super) send_back: Series,
+    pub(super) checkpoints: Series,
+    pub(super) acks: Series,
     pub(super) totals: GroupTotals,
     pub(super) is_shown: bool,
 }
@@ -145,7 +159,7 @@ impl GroupStats {
         self.totals
     }
 
-    pub(super) fn series(&mut self) -> [&mut Series; 3] {
-        [&mut self.get_nums, &mut self.get_size, &mut self.send_back]
+    pub(super) fn series(&mut self) -> [&mut Series; 5] {
+        [&mut self.get_nums, &mut self.get_size, &mut self.send_back, &mut self.checkpoints, &mut self.acks]
     }
 }

@@ -36,6 +36,14 @@ pub mod name {
     pub const BROKER_PUT_NUMS: &str = "BROKER_PUT_NUMS";
     /// Messages handed out, key = cluster name.
     pub const BROKER_GET_NUMS: &str = "BROKER_GET_NUMS";
+    /// Checkpoints of pops per `topic@group`.
+    pub const GROUP_CK_NUMS: &str = "GROUP_CK_NUMS";
+    /// Messages acknowledged per `topic@group`.
+    pub const GROUP_ACK_NUMS: &str = "GROUP_ACK_NUMS";
+    /// Checkpoints of pops, key = cluster name.
+    pub const BROKER_CK_NUMS: &str = "BROKER_CK_NUMS";
+    /// Messages acknowledged, key = cluster name.
+    pub const BROKER_ACK_NUMS: &str = "BROKER_ACK_NUMS";
 }
 
 const MINUTE_MILLIS: i64 = 60_000;
@@ -119,6 +127,8 @@ pub struct Stats {
     pub found: Series,
     /// Pulls that found nothing.
     pub missed: Series,
+    checkpoints: Series,
+    acks: Series,
     /// Sends refused by the store.
     pub put_failed: u64,
     /// Bytes stored.
@@ -220,6 +230,25 @@ impl Stats {
         self.count(topic, group, &GroupTotals { dead: 1, ..GroupTotals::default() });
     }
 
+    /// Counts a checkpoint of popped messages.
+    pub fn checkpointed(&mut self, now: Moment, pair: &TopicGroup) {
+        self.count(&pair.topic, &pair.group, &GroupTotals { checkpoints: 1, ..GroupTotals::default() })
+            .checkpoints
+            .add(now, 1);
+        self.checkpoints.add(now, 1);
+    }
+
+    /// Counts popped messages that were acknowledged.
+    pub fn acknowledged(&mut self, now: Moment, pair: &TopicGroup, acks: u64) {
+        self.count(&pair.topic, &pair.group, &GroupTotals { acks, ..GroupTotals::default() }).acks.add(now, acks);
+        self.acks.add(now, acks);
+    }
+
+    /// Counts a popped message that went to its retry topic.
+    pub fn revived(&mut self, pair: &TopicGroup) {
+        self.count(&pair.topic, &pair.group, &GroupTotals { revived: 1, ..GroupTotals::default() });
+    }
+
     fn count(&mut self, topic: &Arc<str>, group: &Arc<str>, more: &GroupTotals) -> &mut GroupStats {
         let key = TopicGroup { topic: Arc::clone(topic), group: Arc::clone(group) };
         let counts = self.groups.entry(key).or_insert_with(|| new_pair(&mut self.pairs_shown));
@@ -294,6 +323,10 @@ impl Stats {
             name::SNDBCK_PUT_NUMS => group().map(|stats| &stats.send_back),
             name::BROKER_PUT_NUMS => return Some(&self.put),
             name::BROKER_GET_NUMS => return Some(&self.got),
+            name::GROUP_CK_NUMS => group().map(|stats| &stats.checkpoints),
+            name::GROUP_ACK_NUMS => group().map(|stats| &stats.acks),
+            name::BROKER_CK_NUMS => Some(&self.checkpoints),
+            name::BROKER_ACK_NUMS => Some(&self.acks),
             _ => None,
         };
         found.filter(|series| series.is_used())
@@ -375,7 +408,8 @@ impl Stats {
         }
         let per_topic = self.topics.values_mut().flat_map(|stats| [&mut stats.put_nums, &mut stats.put_size]);
         let per_group = self.groups.values_mut().flat_map(GroupStats::series);
-        let totals = [&mut self.put, &mut self.got, &mut self.found, &mut self.missed];
+        let totals =
+            [&mut self.put, &mut self.got, &mut self.found, &mut self.missed, &mut self.checkpoints, &mut self.acks];
         for series in per_topic.chain(per_group).chain(totals) {
             series.sample(now, &due);
         }
@@ -526,7 +560,7 @@ mod tests {
             stats.handed_out(Moment(1), &topic, &group(number), 3, 30);
         }
         stats.given_back(Moment(1), &topic, &group(PAIRS_SHOWN_MAX), true);
-        let others = GroupTotals { messages: 6, bytes: 60, sent_back: 1, dead: 1 };
+        let others = GroupTotals { messages: 6, bytes: 60, sent_back: 1, dead: 1, ..GroupTotals::default() };
         assert_eq!(stats.other_pairs(), others);
         stats.remove_group(&group(PAIRS_SHOWN_MAX));
         assert_eq!(stats.other_pairs(), others);

@@ -122,6 +122,17 @@ impl Registrar {
         self.status.borrow().clone()
     }
 
+    /// Their addresses at any later time.
+    #[must_use]
+    pub fn name_servers(&self) -> crate::broker::NameServers {
+        let status = self.status.clone();
+        Box::new(move || {
+            let mut servers = status.borrow().clone();
+            servers.sort_by_key(|server| server.reachable != Some(true));
+            servers.into_iter().map(|server| server.address).collect()
+        })
+    }
+
     /// Ends when the status satisfies `condition`, or the registrar has stopped.
     pub async fn status_when(&self, condition: impl FnMut(&Vec<NameServerStatus>) -> bool) {
         let mut status = self.status.clone();

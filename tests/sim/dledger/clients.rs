@@ -39,6 +39,8 @@ const CONSUMERS: usize = 4;
 #[derive(Clone, Debug)]
 pub enum Asked {
     Timer,
+    /// Somebody who pops.
+    Pop(crate::pops::consumers::Purpose),
     /// A producer, for a message with this body.
     Send {
         producer: usize,
@@ -280,6 +282,13 @@ impl World {
             Asked::Wish => {
                 self.coverage.met(if answer.code == 0 { "operators' wishes" } else { "operators refused" });
                 Ok(())
+            }
+            Asked::Pop(purpose) => {
+                self.tell(|| {
+                    format!("n{member} answers {purpose:?} with {} {:?}", answer.code, answer.ext.get("msgOffsetInfo"))
+                });
+                let now = self.wall();
+                self.pops.as_mut().unwrap().answered(purpose, answer, now)
             }
             Asked::Timer => {
                 self.timers.answered(answer);

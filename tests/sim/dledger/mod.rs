@@ -34,6 +34,7 @@ mod losses;
 mod member;
 mod mistakes;
 mod operators;
+mod pops;
 mod replacing;
 mod seeds;
 mod settings;
@@ -165,6 +166,7 @@ enum Happening {
     },
     SendDelayed,
     SendTimer,
+    Pop,
     Consume {
         consumer: usize,
     },
@@ -230,6 +232,7 @@ struct World {
     clients: Clients,
     delays: Delays,
     timers: timers::Timers,
+    pops: Option<crate::pops::consumers::Consumers>,
     settings: Settings,
     damage: Damage,
     replacing: Replacing,
@@ -263,6 +266,7 @@ fn world(seed: u64, bug: Option<Bug>) -> World {
         clients: Clients::new(),
         delays: Delays::default(),
         timers: timers::Timers::default(),
+        pops: None,
         damage: Damage::default(),
         replacing: Replacing::default(),
         settings: Settings::default(),
@@ -424,6 +428,7 @@ impl World {
     fn is_done(&self) -> bool {
         self.delays.is_empty()
             && self.timers.is_done()
+            && self.pops.as_ref().is_none_or(|consumers| consumers.check_done().is_ok())
             && self.transactions.are_done()
             && !self.is_replacing()
             && !self.leads_with_damage()
@@ -508,6 +513,7 @@ impl World {
             Happening::Send { producer } => self.send(producer),
             Happening::SendDelayed => self.send_delayed(),
             Happening::SendTimer => self.send_timer(),
+            Happening::Pop => self.pop_something(),
             Happening::Consume { consumer } => self.consume(consumer),
             Happening::Create => self.create(),
             Happening::Prepare => self.prepare(),

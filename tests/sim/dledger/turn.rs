@@ -190,6 +190,8 @@ impl Outcome {
             delayed::TOPIC => self.delayed.push(Delayed::Delivered(body())),
             // Written when its half message has been read, not when it was asked for.
             super::transactions::TOPIC => {}
+            // Nobody asks for a revival, and nobody is answered.
+            topic if topic_name::is_retry(topic) => {}
             topic_name::DLEDGER_TABLES => self.changed_tables = true,
             topic_name::SCHEDULE => {
                 self.took_message = true;

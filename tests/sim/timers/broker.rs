@@ -34,7 +34,8 @@ pub struct Broker {
     pub came: Vec<(String, i64)>,
     config: Arc<config::Broker>,
     inputs: Inputs,
-    answer: Option<Command>,
+    /// Answers that nobody has taken.
+    pub replies: Vec<(RequestId, Command)>,
     requests: u64,
 }
 
@@ -65,7 +66,16 @@ impl Broker {
     pub fn new(seed: u64, lines: &str) -> Broker {
         let (config, disk, now) = (config(lines), SimDisk::new(seed), Now { wall: Millis(BEGIN), steady: Moment(0) });
         let machine = open(&config, &disk, now);
-        Broker { disk, now, machine, came: Vec::new(), config, inputs: Inputs::default(), answer: None, requests: 0 }
+        Broker {
+            disk,
+            now,
+            machine,
+            came: Vec::new(),
+            config,
+            inputs: Inputs::default(),
+            replies: Vec::new(),
+            requests: 0,
+        }
     }
 
     pub fn view(&self) -> View {
@@ -87,7 +97,7 @@ impl Broker {
         self.machine.turn(self.now, 1, &mut self.inputs, &mut wishes);
         assert_eq!(self.machine.take_failure(), None);
         self.consume();
-        self.answer = wishes.replies.pop().map(|(_, answer)| answer).or(self.answer.take());
+        self.replies.append(&mut wishes.replies);
         for job in wishes.jobs {
             self.inputs.push(Input::Job(job.run(&self.disk)));
         }
@@ -130,15 +140,21 @@ impl Broker {
     fn request(&mut self, code: i32, fields: &[(&str, &str)], body: &str) {
         let mut command = Command { code, body: body.as_bytes().to_vec().into(), ..Command::default() };
         fields.iter().for_each(|(name, value)| command.ext.set(name, value));
+        self.hear(command);
+    }
+
+    /// Any request for the next turn.
+    pub fn hear(&mut self, command: Command) -> RequestId {
         self.requests += 1;
         let client = Client { connection: ConnectionId(1), remote: (Ipv4Addr::LOCALHOST, 1).into() };
         self.inputs.push(Input::Event(Event::Request { id: RequestId(self.requests), client, command }));
+        RequestId(self.requests)
     }
 
     fn answer(&mut self) -> Command {
-        self.answer = None;
+        self.replies.clear();
         self.pass(0);
-        self.answer.take().expect("an answer")
+        self.replies.pop().expect("an answer").1
     }
 
     pub fn ask(&mut self, code: i32, fields: &[(&str, &str)]) -> Command {

@@ -1,6 +1,6 @@
 //! Timers of one master: scenes, and seeds with crashes, retention and clocks. Changes of the leader are in `dledger/timers.rs`.
 
-mod broker;
+pub mod broker;
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -34,6 +34,8 @@ pub struct Lease {
     pub repeats: i32,
     /// It lies here in the log, or later.
     pub physical: PhysicalOffset,
+    /// Who reads the revive topic from this place on learns of it; none when the log does not know of it.
+    pub anchor: Option<RevivePlace>,
     /// Its place in the topic of kept messages, once retention has wanted its file.
     pub copy: Option<QueueOffset>,
 }
@@ -60,6 +62,12 @@ impl Stamp {
     #[must_use]
     pub fn visible_at(&self) -> Millis {
         self.pop_time.plus(self.invisible_time)
+    }
+
+    /// Milliseconds until then: no more than were asked for, whatever the clock of its writer said.
+    #[must_use]
+    pub fn left(&self, now: Millis) -> i64 {
+        self.visible_at().since(now).min(self.invisible_time)
     }
 }
 
@@ -89,8 +97,6 @@ pub struct Checkpoint {
     pub attempt: Option<Arc<str>>,
     /// Of one that was read from the log: a Java broker's acks for it may be in timers until then.
     pub acks_until: Option<Millis>,
-    /// Who reads the revive topic from these places on learns of its messages.
-    pub anchors: SmallVec<[RevivePlace; 1]>,
     /// The committed offset stays before its messages: they are ordered, or the log does not know of them.
     pub pins: bool,
 }
@@ -107,7 +113,6 @@ impl Checkpoint {
             is_suspended: false,
             attempt: None,
             acks_until: None,
-            anchors: SmallVec::new(),
         }
     }
 
@@ -115,6 +120,16 @@ impl Checkpoint {
     #[must_use]
     pub fn lease(&self, offset: QueueOffset) -> Option<&Lease> {
         self.leases.iter().find(|lease| lease.offset == offset)
+    }
+
+    /// Those of its leases; as a rule they have the same one.
+    pub(super) fn anchors(&self) -> impl Iterator<Item = RevivePlace> {
+        self.leases.chunk_by(|one, next| one.anchor == next.anchor).filter_map(|same| same[0].anchor)
+    }
+
+    /// Its record is about to be written, here or later in its queue of the revive topic.
+    pub fn anchor(&mut self, at: QueueOffset) {
+        self.leases.iter_mut().for_each(|lease| lease.anchor = Some((self.stamp.revive_queue, at)));
     }
 
     /// From where on it needs the log.

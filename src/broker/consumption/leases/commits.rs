@@ -39,7 +39,8 @@ impl Commits {
     /// A cursor has moved, or a lease has ended. What needs no record of the log is committed at once.
     pub fn moved(&mut self, now: Millis, queue: &GroupQueue, cursor: &mut Cursor, offsets: &mut ConsumerOffsets) {
         let is_safe = !cursor.relies_on_log() && self.done >= cursor.safe_in_round;
-        if !(is_safe && commit(now, queue, cursor.position(), cursor, offsets)) && !self.moved.contains_key(queue) {
+        let is_committed = is_safe && commit(now, queue, cursor.position(), cursor, offsets);
+        if !is_committed && !self.moved.contains_key(queue) {
             self.moved.insert(queue.clone(), ());
         }
     }

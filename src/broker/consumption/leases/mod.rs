@@ -17,8 +17,9 @@
 
 mod checkpoint;
 pub mod commits;
+pub mod order_file;
 pub mod records;
 mod table;
 
 pub use checkpoint::{Checkpoint, CheckpointId, GroupQueue, Lease, Phase, RevivePlace, Stamp};
-pub use table::{Cursor, Leases};
+pub use table::{Cursor, InFlight, Leases};

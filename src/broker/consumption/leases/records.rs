@@ -244,20 +244,19 @@ fn checkpoint_of(stamp: Stamp, body: ReviveBody<'_>, record: &RecordView<'_>, no
         since: extras.since.get(index).copied().map_or(stamp.pop_time, Millis),
         repeats: extras.repeats.get(index).copied().unwrap_or(0),
         physical: PhysicalOffset(extras.physical),
+        anchor: Some((record.queue_id, record.queue_offset)),
         copy: extras.copies.get(index).copied().flatten().map(QueueOffset),
     });
     let mut leases: smallvec::SmallVec<[Lease; 1]> = leases.collect();
     leases.sort_unstable_by_key(|lease| lease.offset);
     leases.dedup_by_key(|lease| lease.offset);
-    // Whatever the clock of its writer said, it hides nothing for longer than was asked for.
-    let left = stamp.visible_at().since(now.wall).min(stamp.invisible_time);
+    let left = stamp.left(now.wall);
     let acks_until = now.wall.plus(left).max(record.store_timestamp.min(now.wall).plus(ACK_DELAY_MILLIS));
     Checkpoint {
         phase: Phase::Hidden(now.steady.plus(left.max(0))),
         is_suspended: body.suspended.unwrap_or(false),
         attempt: extras.attempt.as_deref().map(Arc::from),
         acks_until: (!stamp.is_ordered).then_some(acks_until),
-        anchors: smallvec::smallvec![(record.queue_id, record.queue_offset)],
         ..Checkpoint::new(stamp, leases, now.steady)
     }
 }

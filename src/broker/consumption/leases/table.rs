@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::{Checkpoint, CheckpointId, GroupQueue, Lease, Phase, RevivePlace, Stamp};
+use crate::broker::consumption::offsets::{QueueOffsets, TopicGroup};
 use crate::ordered::OrderedMap;
 use crate::protocol::ids::{Moment, QueueId, QueueOffset};
 
@@ -85,6 +86,17 @@ impl Cursor {
     }
 }
 
+/// What a group has in flight of a queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct InFlight {
+    /// The first of them, or `next`.
+    pub oldest: QueueOffset,
+    /// How many.
+    pub messages: i64,
+    /// Where the group goes on.
+    pub next: QueueOffset,
+}
+
 /// The table.
 #[derive(Debug, Default)]
 pub struct Leases {
@@ -114,6 +126,21 @@ impl Leases {
     #[must_use]
     pub fn cursors(&self) -> &OrderedMap<GroupQueue, Cursor> {
         &self.cursors
+    }
+
+    /// Of the queues that a group pops: not those in which it has `committed` something else since.
+    #[must_use]
+    pub fn in_flight(&self, pair: &TopicGroup, committed: Option<&QueueOffsets>) -> OrderedMap<QueueId, InFlight> {
+        let before = GroupQueue { pair: pair.clone(), id: QueueId(-1) };
+        let own = self.cursors.after(Some(&before)).take_while(|(queue, _)| queue.pair == *pair);
+        let popped =
+            own.filter(|(queue, cursor)| committed.and_then(|all| all.get(&queue.id)) == cursor.committed.as_ref());
+        let in_flight = |cursor: &Cursor| InFlight {
+            oldest: cursor.leased().next().unwrap_or(cursor.next),
+            messages: cursor.in_flight() as i64,
+            next: cursor.next,
+        };
+        popped.map(|(queue, cursor)| (queue.id, in_flight(cursor))).collect()
     }
 
     /// Forgets one without leases.
@@ -194,7 +221,12 @@ impl Leases {
             return self.unlink(id).map(|checkpoint| checkpoint.stamp);
         }
         cursor.remove(offset, checkpoint);
-        checkpoint.leases.retain(|lease| lease.offset != offset);
+        let lease = checkpoint.leases.remove(checkpoint.leases.iter().position(|lease| lease.offset == offset)?);
+        if let Some(place) = lease.anchor
+            && checkpoint.leases.iter().all(|other| other.anchor != lease.anchor)
+        {
+            self.anchors.remove(&(place, id));
+        }
         Some(checkpoint.stamp.clone())
     }
 
@@ -206,7 +238,7 @@ impl Leases {
             Phase::Expired => self.expired.insert(id, ()),
             Phase::Visible => None,
         };
-        self.anchors.extend(checkpoint.anchors.iter().map(|place| ((*place, id), ())));
+        self.anchors.extend(checkpoint.anchors().map(|place| ((place, id), ())));
         self.attempts.extend(checkpoint.attempt.clone().map(|attempt| ((attempt, id), ())));
         self.checkpoints.insert(id, checkpoint);
     }
@@ -220,8 +252,8 @@ impl Leases {
             Phase::Expired => self.expired.remove(&id),
             Phase::Visible => None,
         };
-        for place in &checkpoint.anchors {
-            self.anchors.remove(&(*place, id));
+        for place in checkpoint.anchors() {
+            self.anchors.remove(&(place, id));
         }
         if let Some(attempt) = checkpoint.attempt.clone() {
             self.attempts.remove(&(attempt, id));

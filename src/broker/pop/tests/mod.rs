@@ -3,6 +3,7 @@
 mod ordered;
 mod polling;
 mod recovery;
+mod roles;
 mod unordered;
 
 use crate::broker::action::RequestId;

@@ -1,4 +1,5 @@
 use super::*;
+use crate::broker::pop::journal::REPLAYED_RECORDS;
 use crate::protocol::topic_name::REVIVE_GROUP;
 
 #[test]
@@ -61,10 +62,10 @@ fn old_checkpoints_undo_neither_a_reset_nor_a_deletion() {
 fn one_long_lease_does_not_make_a_start_read_everything() {
     let bench = &mut broker("", &["slow", "busy"]);
     let got = pop(bench, &[("invisibleTime", "100000")]);
-    (0..10_100).for_each(|_| assert_eq!(hide(bench, &got[1], INVISIBLE, &[]), 0));
+    (0..REPLAYED_RECORDS / 2 + 10).for_each(|_| assert_eq!(hide(bench, &got[1], INVISIBLE, &[]), 0));
     ack(bench, &got[1]);
     wait(bench, 3 * INVISIBLE);
-    assert!(bench.machine.core.consumption.offsets.get(REVIVE, REVIVE_GROUP, QueueId(0)).unwrap().0 > 20_000);
+    assert!(bench.machine.core.consumption.offsets.get(REVIVE, REVIVE_GROUP, QueueId(0)).unwrap().0 > REPLAYED_RECORDS);
     restart(bench, true);
     wait(bench, 8 * INVISIBLE);
     assert_eq!(shown(&pop(bench, &[])), "slow'");

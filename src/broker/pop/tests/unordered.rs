@@ -118,3 +118,38 @@ fn times_may_be_as_long_as_numbers_are() {
     assert_eq!([i64::MAX, i64::MIN].map(|millis| hide(bench, &got[0], millis, &[])), [0, 0]);
     assert_eq!(shown(&pop(bench, &[])), "a'");
 }
+
+#[test]
+fn lag_counts_what_is_in_flight_until_its_ack() {
+    let bench = &mut broker("", &["a", "b", "c"]);
+    let lag = |bench: &mut Bench| {
+        let lags = bench.snapshot().lags;
+        lags.iter().map(|lag| (lag.is_retry, lag.lag_messages, lag.inflight_messages)).collect::<Vec<_>>()
+    };
+    let got = pop(bench, &[("maxMsgNums", "2")]);
+    ack(bench, &got[1]);
+    assert_eq!(lag(bench), [(false, 2, 1)]);
+    bench.pass(INVISIBLE);
+    assert_eq!(lag(bench), [(true, 1, 0), (false, 1, 0)]);
+    pop(bench, &[]).iter().for_each(|got| ack(bench, got));
+    assert_eq!(lag(bench), [(true, 0, 0), (false, 0, 0)]);
+    let totals = bench.snapshot().outgoing.iter().find(|counts| &*counts.topic == "t").unwrap().totals;
+    assert_eq!((totals.messages, totals.checkpoints, totals.acks, totals.revived), (3, 2, 2, 1));
+}
+
+#[test]
+fn higher_priorities_come_first_also_when_they_come_again() {
+    for (ascends, expected) in [("true", ["1 7 0 0", "1' 7' 0' 0'"]), ("false", ["0 0 1 7", "0' 0' 1' 7'"])] {
+        let bench = &mut Bench::with(&format!("useSeparateRetryQueue = true\npriorityOrderAsc = {ascends}"));
+        let topic =
+            [crate::broker::testing::topic_fields("t"), vec![("attributes", "+message.type=PRIORITY")]].concat();
+        assert_eq!(bench.ask(request::UPDATE_AND_CREATE_TOPIC, &topic, "").code, 0);
+        for priority in ["0", "1", "0", "7"] {
+            bench.produce("t", 0, priority, &format!("{}\u{1}{priority}", key::PRIORITY));
+        }
+        for expected in expected {
+            assert_eq!([(); 4].map(|()| shown(&pop(bench, &[("maxMsgNums", "1")]))).join(" "), expected);
+            bench.pass(INVISIBLE);
+        }
+    }
+}

@@ -1,0 +1,267 @@
+//! Clients of two topics, one popped in order. They acknowledge, extend, give back and forget, always by the first handle, and judge by what they hear:
+//!
+//! Every message comes until somebody acknowledges it; none comes while it is hidden, or after an ack in time was answered; none overtakes another in
+//! the ordered topic.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mqcontainer::protocol::codes::{request, response};
+use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::headers::pop::PopResponse;
+use mqcontainer::protocol::ids::Millis;
+use mqcontainer::protocol::pop::{Handle, Receipts};
+use mqcontainer::protocol::record::{BodyCrc, records};
+use mqcontainer::protocol::topic_name::REVIVE_GROUP;
+
+use crate::disk::Chance;
+
+pub const TOPICS: [&str; 2] = ["popped", "ordered"];
+
+/// A steady clock may be fast, so only this share of an invisible time is certain.
+const CERTAIN_PERCENT: i64 = 90;
+
+/// Planted between the clients and the product.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mistake {
+    /// The offset of the revive topic passes checkpoints that are alive.
+    OffsetAhead,
+    /// An ack is answered before its record is safe.
+    AnswerAtOnce,
+    /// An extension is answered and changes nothing.
+    ExtendNothing,
+    /// An ordered pop does not wait for what is in flight.
+    NeverBlock,
+}
+
+/// Each with words of the rule that it breaks.
+pub const MISTAKES: [(Mistake, &str); 4] = [
+    (Mistake::OffsetAhead, "never acknowledged"),
+    (Mistake::AnswerAtOnce, "after its ack"),
+    (Mistake::ExtendNothing, "while it is hidden"),
+    (Mistake::NeverBlock, "overtakes"),
+];
+
+#[derive(Clone, Debug)]
+pub struct Delivery {
+    number: usize,
+    topic: &'static str,
+    pop_time: Millis,
+    handle: String,
+}
+
+/// What a request was for.
+#[derive(Clone, Debug)]
+pub enum Purpose {
+    Send(usize),
+    Pop(&'static str),
+    Ack(Delivery),
+    Hide(Delivery, Millis),
+    Nothing,
+}
+
+#[derive(Default)]
+struct Message {
+    is_stored: bool,
+    /// Somebody has sent an ack, whatever became of it.
+    is_consumed: bool,
+    is_finished: bool,
+    /// Of its newest delivery.
+    pop_time: Millis,
+    hidden_until: Millis,
+}
+
+pub struct Consumers {
+    chance: Chance,
+    mistake: Option<Mistake>,
+    /// Whether what was answered survives the faults of this world. Nothing may be lost either way.
+    pub answers_hold: bool,
+    messages: Vec<Message>,
+    in_hand: Vec<Delivery>,
+    /// Offsets that were consumed in each queue of the ordered topic.
+    consumed: BTreeMap<i32, BTreeSet<i64>>,
+    pub came_again: usize,
+}
+
+pub fn command(code: i32, fields: &[(&str, &dyn std::fmt::Display)]) -> Command {
+    let mut command = Command { code, ..Command::default() };
+    fields.iter().for_each(|(name, value)| command.ext.set(name, value));
+    command
+}
+
+impl Consumers {
+    pub fn new(seed: u64, mistake: Option<Mistake>) -> Consumers {
+        let (chance, consumed) = (Chance::new(seed ^ 0x909), BTreeMap::new());
+        Consumers {
+            chance,
+            mistake,
+            answers_hold: true,
+            messages: Vec::new(),
+            in_hand: Vec::new(),
+            consumed,
+            came_again: 0,
+        }
+    }
+
+    pub fn finished(&self) -> usize {
+        self.messages.iter().filter(|message| message.is_finished).count()
+    }
+
+    pub fn check_done(&self) -> Result<(), String> {
+        let left = self.messages.iter().position(|message| message.is_stored && !message.is_consumed);
+        left.map_or(Ok(()), |number| Err(format!("message {number} was never acknowledged and does not come")))
+    }
+
+    pub fn send(&mut self) -> (Command, Purpose) {
+        let (number, topic, queue) = (self.messages.len(), self.any_topic(), self.chance.below(2));
+        self.messages.push(Message::default());
+        let mut send = command(
+            request::SEND_MESSAGE_V2,
+            &[("a", &"p"), ("b", &topic), ("c", &"TBW102"), ("d", &2), ("e", &queue)],
+        );
+        ["f", "g", "h"].iter().for_each(|name| send.ext.set(name, 0));
+        (Command { body: number.to_string().into_bytes().into(), ..send }, Purpose::Send(number))
+    }
+
+    /// What a consumer does next. At the end, when they are `diligent`, they acknowledge all that they get.
+    pub fn consume(&mut self, now: Millis, diligent: bool) -> (Command, Purpose) {
+        if self.mistake == Some(Mistake::OffsetAhead) && self.chance.percent(5) {
+            let topic = "rmq_sys_REVIVE_LOG_DefaultCluster";
+            let mut update = command(
+                request::UPDATE_CONSUMER_OFFSET,
+                &[("consumerGroup", &REVIVE_GROUP), ("topic", &topic), ("queueId", &0)],
+            );
+            update.ext.set("commitOffset", i32::MAX);
+            return (update, Purpose::Nothing);
+        }
+        if self.in_hand.is_empty() || !diligent && self.chance.percent(25) {
+            return self.pop();
+        }
+        let delivery = self.in_hand.swap_remove(self.chance.below(self.in_hand.len() as u64) as usize);
+        match if diligent { 0 } else { self.chance.below(10) } {
+            0..7 => self.ack(delivery, now),
+            7 | 8 => self.hide(delivery, now),
+            _forgotten => self.pop(),
+        }
+    }
+
+    fn any_topic(&mut self) -> &'static str {
+        TOPICS[usize::from(self.chance.percent(35))]
+    }
+
+    fn pop(&mut self) -> (Command, Purpose) {
+        let topic = self.any_topic();
+        let mut pop =
+            command(request::POP_MESSAGE, &[("consumerGroup", &"poppers"), ("topic", &topic), ("queueId", &-1)]);
+        pop.ext.set("order", topic == TOPICS[1] && self.mistake != Some(Mistake::NeverBlock));
+        pop.ext.set("maxMsgNums", 1 + self.chance.below(6));
+        pop.ext.set("invisibleTime", 200 + self.chance.below(1_500));
+        pop.ext.set("pollTime", self.chance.below(200));
+        (pop, Purpose::Pop(topic))
+    }
+
+    fn ack(&mut self, delivery: Delivery, now: Millis) -> (Command, Purpose) {
+        self.messages[delivery.number].is_consumed = true;
+        if delivery.topic == TOPICS[1] {
+            let handle = Handle::parse(&delivery.handle).unwrap();
+            self.consumed.entry(handle.queue.0).or_default().insert(handle.offset.0);
+        }
+        if self.mistake == Some(Mistake::AnswerAtOnce) {
+            self.acked(&delivery, now);
+        }
+        (about(request::ACK_MESSAGE, &delivery), Purpose::Ack(delivery))
+    }
+
+    fn hide(&mut self, delivery: Delivery, now: Millis) -> (Command, Purpose) {
+        let millis = self.chance.below(4) as i64 * 500;
+        let (until, message) = (now.plus(millis * CERTAIN_PERCENT / 100), &mut self.messages[delivery.number]);
+        if message.pop_time == delivery.pop_time {
+            message.hidden_until = message.hidden_until.min(until);
+        }
+        let is_void = self.mistake == Some(Mistake::ExtendNothing);
+        let mut change =
+            about(if is_void { request::POLLING_INFO } else { request::CHANGE_MESSAGE_INVISIBLETIME }, &delivery);
+        change.ext.set("invisibleTime", millis);
+        (change, Purpose::Hide(delivery, until))
+    }
+
+    /// The message of a delivery that is certainly not over.
+    fn current(&mut self, delivery: &Delivery, now: Millis) -> Option<&mut Message> {
+        Some(&mut self.messages[delivery.number])
+            .filter(|known| known.pop_time == delivery.pop_time && now < known.hidden_until)
+    }
+
+    fn acked(&mut self, delivery: &Delivery, now: Millis) {
+        if let Some(message) = self.current(delivery, now) {
+            message.is_finished = true;
+        }
+    }
+
+    pub fn answered(&mut self, purpose: Purpose, answer: &Command, now: Millis) -> Result<(), String> {
+        match purpose {
+            Purpose::Pop(topic) if answer.code == response::SUCCESS => return self.popped(topic, answer),
+            Purpose::Hide(delivery, _) if answer.code == response::NO_MESSAGE && self.answers_hold => {
+                if self.current(&delivery, now).is_some() {
+                    return Err(format!("the handle of message {} is refused: {}", delivery.number, delivery.handle));
+                }
+            }
+            _ if answer.code != response::SUCCESS => {}
+            Purpose::Send(number) => self.messages[number].is_stored = true,
+            Purpose::Ack(delivery) => self.acked(&delivery, now),
+            Purpose::Hide(delivery, until) => {
+                if let Some(message) = self.current(&delivery, now) {
+                    message.hidden_until = until;
+                }
+                self.in_hand.extend(self.chance.percent(70).then_some(delivery));
+            }
+            Purpose::Pop(_) | Purpose::Nothing => {}
+        }
+        Ok(())
+    }
+
+    fn popped(&mut self, topic: &'static str, answer: &Command) -> Result<(), String> {
+        let receipts = Receipts::read(&PopResponse::decode(&answer.ext).unwrap(), "b").unwrap();
+        for record in records(&answer.body.to_bytes(), BodyCrc::Check).map(Result::unwrap) {
+            let own = record.property("POP_CK").map(|text| Handle::parse(text).unwrap());
+            let handle = own.or(receipts.handle(topic, record.queue_id, record.queue_offset)).unwrap();
+            let number: usize = String::from_utf8_lossy(record.body).parse().unwrap();
+            let (consumed, beside) =
+                (self.consumed.entry(handle.queue.0).or_default(), receipts.offsets(handle.source, handle.queue));
+            let is_open = |before| !consumed.contains(&before) && beside.iter().all(|offset| offset.0 != before);
+            if topic == TOPICS[1] && (0..handle.offset.0).any(is_open) {
+                return Err(format!("message {number} overtakes another: {handle}"));
+            }
+            let message = &mut self.messages[number];
+            // The answer of a leader that was held up.
+            if handle.pop_time < message.pop_time {
+                continue;
+            }
+            if self.answers_hold && (message.is_finished || handle.pop_time < message.hidden_until) {
+                let when = if message.is_finished { "after its ack" } else { "while it is hidden" };
+                return Err(format!(
+                    "message {number} of {topic} comes {when}: {handle}, before at {}",
+                    message.pop_time
+                ));
+            }
+            self.came_again += usize::from(message.pop_time.0 > 0);
+            message.pop_time = handle.pop_time;
+            message.hidden_until = handle.pop_time.plus(handle.invisible_time * CERTAIN_PERCENT / 100);
+            self.in_hand.push(Delivery { number, topic, pop_time: handle.pop_time, handle: handle.to_string() });
+        }
+        Ok(())
+    }
+}
+
+fn about(code: i32, Delivery { topic, handle, .. }: &Delivery) -> Command {
+    let Handle { source, queue, offset, .. } = Handle::parse(handle).unwrap();
+    let topic = source.topic(topic, "poppers");
+    command(
+        code,
+        &[
+            ("consumerGroup", &"poppers"),
+            ("topic", &topic),
+            ("queueId", &queue),
+            ("offset", &offset),
+            ("extraInfo", handle),
+        ],
+    )
+}

@@ -1,0 +1,98 @@
+//! POP at one master that crashes, loses its power and cleans its log; `dledger/pops.rs` has the same consumers under changing leaders.
+//!
+//! `SIM_SEEDS=n cargo test --test sim pop_seeds` runs so many of both, `SIM_SEED=n` one.
+
+pub mod consumers;
+
+use std::collections::BTreeMap;
+
+use mqcontainer::protocol::codes::request;
+use mqcontainer::protocol::ids::QueueId;
+use mqcontainer::protocol::record::{BodyCrc, records};
+
+use crate::disk::{Chance, Crash};
+use crate::timers::broker::Broker;
+use consumers::{Consumers, Purpose};
+
+const MESSAGES: usize = 150;
+const FAULTY_STEPS: usize = 600;
+
+/// Runs the seeds that are asked for, or the `usual` number of them.
+pub fn run_seeds(usual: u64, run: impl Fn(u64) -> Result<Consumers, String>) {
+    let number = |name| std::env::var(name).ok().and_then(|number| number.parse().ok());
+    let seeds = number("SIM_SEED").map_or(0..number("SIM_SEEDS").unwrap_or(usual), |seed| seed..seed + 1);
+    let (mut finished, mut again, mut failed) = (0, 0, Vec::new());
+    for seed in seeds {
+        match run(seed) {
+            Ok(met) => (finished, again) = (finished + met.finished(), again + met.came_again),
+            Err(violation) => failed.push(format!("SIM_SEED={seed}: {violation}")),
+        }
+    }
+    println!("{finished} messages acknowledged in time, {again} came again");
+    assert!(failed.is_empty() && finished > 0 && again > 0, "{failed:#?}");
+}
+
+fn run(seed: u64) -> Result<Consumers, String> {
+    let worlds = [
+        ("ASYNC_FLUSH", Crash::Process, true),
+        ("SYNC_FLUSH", Crash::Power, true),
+        ("ASYNC_FLUSH", Crash::Power, false),
+    ];
+    let (flush, crash, answers_hold) = worlds[seed as usize % worlds.len()];
+    let mut broker = Broker::new(seed, &format!("flushDiskType = \"{flush}\"\nflushConsumerOffsetInterval = 100"));
+    let (mut consumers, mut chance) = (Consumers::new(seed, None), Chance::new(seed));
+    consumers.answers_hold = answers_hold;
+    let sends = (0..MESSAGES).map(|_| consumers.send()).map(|(command, purpose)| (broker.hear(command), purpose));
+    let mut asked: BTreeMap<_, Purpose> = sends.collect();
+    // The messages themselves are on disk.
+    broker.pass(20_000);
+    for step in 0..3 * FAULTY_STEPS {
+        for (id, answer) in broker.replies.drain(..) {
+            consumers.answered(asked.remove(&id).unwrap(), &answer, broker.now.wall)?;
+        }
+        let (command, purpose) = consumers.consume(broker.now.wall, step >= FAULTY_STEPS);
+        asked.insert(broker.hear(command), purpose);
+        match chance.below(100) {
+            0..2 if step < FAULTY_STEPS => broker.crash(crash, 1 + chance.below(300) as i64),
+            0..30 => {}
+            30..60 => broker.turn(),
+            _ => broker.pass(chance.below(40) as i64),
+        }
+    }
+    consumers.check_done().map(|()| consumers)
+}
+
+#[test]
+fn pop_seeds_of_one_master() {
+    run_seeds(9, run);
+}
+
+#[test]
+fn a_message_in_flight_outlives_its_file() {
+    for order in ["false", "true"] {
+        let mut broker = Broker::new(1, "");
+        let pop = |broker: &mut Broker| {
+            let whose = [("consumerGroup", "g"), ("topic", "T"), ("queueId", "0"), ("order", order)];
+            let answer = broker
+                .ask(request::POP_MESSAGE, &[&whose[..], &[("maxMsgNums", "9"), ("invisibleTime", "600000")]].concat());
+            let body = answer.body.to_bytes();
+            records(&body, BodyCrc::Check)
+                .map(Result::unwrap)
+                .map(|record| [record.topic.as_bytes(), record.body].concat())
+                .collect::<Vec<_>>()
+        };
+        broker.send(":slow", &[]);
+        assert_eq!(pop(&mut broker), [b"T:slow"]);
+        (0..4).for_each(|_| broker.fill_file());
+        broker.disk.paths().iter().for_each(|path| broker.disk.set_modified(path, 0));
+        for _ in 0..10 {
+            broker.machine.store.delete_expired();
+            broker.pass(10_000);
+        }
+        assert_eq!(broker.view().queue_range("T", QueueId(0)).min.0, 1, "nothing pins the file");
+        broker.crash(Crash::Power, 1_000);
+        assert!(pop(&mut broker).is_empty());
+        broker.pass(510_000);
+        assert_eq!(pop(&mut broker), [b"T:slow"]);
+    }
+}
