@@ -12,6 +12,7 @@ mod application;
 mod child;
 mod clock;
 mod containment;
+mod controllers;
 mod copies;
 mod dledger;
 mod faulty;

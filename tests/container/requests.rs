@@ -13,12 +13,15 @@ const CODE_MAX: i32 = 1_000_000;
 async fn ports_serve_what_the_table_says() -> Outcome<()> {
     let port = free_port();
     let running = Running::start(&broker_table("a", port)).await?;
+    let address = [format!("127.0.0.1:{}", free_port())];
+    let controller = crate::controllers::start(tempfile::tempdir()?, &address, 0).await?;
     let peer = Peer::new();
     let ports = [
         (Port::Broker, format!("127.0.0.1:{port}")),
         (Port::Broker, format!("127.0.0.1:{}", port - 2)),
         (Port::NameServer, running.namesrv.clone()),
         (Port::Container, running.admin.clone()),
+        (Port::Controller, address[0].clone()),
     ];
     let is_served = |code: i32| ports.iter().any(|(port, _)| port.terms(code).is_some());
     let codes: Vec<i32> = (0..=CODE_MAX).filter(|code| request_name(*code).is_some() || is_served(*code)).collect();
@@ -35,5 +38,6 @@ async fn ports_serve_what_the_table_says() -> Outcome<()> {
     }
     assert_eq!(wrong, [""; 0], "has a line in the table and no handler, or the other way round");
     running.stop().await;
+    controller.stop().await;
     Ok(())
 }

@@ -7,7 +7,7 @@
 //!   toolchain   finds java, mvn and go; builds both programs once per content
 //!   server      our container, or with INTEROP_PEER=java the Java NameServer and brokers
 //!   run         one program: start, deadline, verdict
-//!   send consume sql92 order reply retry admin go java_namesrv store_swap replication acting dledger dledger_import first_example upgrade
+//!   send consume sql92 order reply retry admin go java_namesrv store_swap replication acting controller dledger dledger_import first_example upgrade
 //!               one family of scenarios each
 //!   prometheus  what a Prometheus makes of our metrics, where one was built (docs/testing.md)
 //! ```
@@ -23,6 +23,7 @@ mod admin;
 #[path = "../raft/chance.rs"]
 mod chance;
 mod consume;
+mod controller;
 mod dledger;
 mod dledger_import;
 mod first_example;

@@ -244,6 +244,18 @@ impl Server {
         self.container = Some(format!("127.0.0.1:{port}"));
     }
 
+    /// Starts that class of Java's with a file, or our program with the same file.
+    pub fn add_process(&mut self, java: &Java, peer: Peer, class: &str, conf: &Path) {
+        let name = conf.file_stem().unwrap().to_string_lossy();
+        if peer == Peer::Java {
+            return self.java(&name, java, class, conf);
+        }
+        let mut command = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
+        command.arg("-c").arg(conf).current_dir(&self.directory);
+        let log = self.spawn(&name, command);
+        self.await_ready(&name, || fs::read_to_string(&log).is_ok_and(|text| text.contains("brokers serve after")));
+    }
+
     fn java(&mut self, name: &str, java: &Java, class: &str, conf: &Path) {
         let home = self.directory.join(name);
         fs::create_dir_all(&home).unwrap();
@@ -258,7 +270,8 @@ impl Server {
         self.await_ready(name, || fs::read_to_string(&log).is_ok_and(|text| text.contains("success")));
     }
 
-    fn empty(directory: &Path, namesrv: String, brokers: Vec<Broker>) -> Server {
+    /// Without a process yet.
+    pub fn empty(directory: &Path, namesrv: String, brokers: Vec<Broker>) -> Server {
         Server {
             namesrv,
             brokers,

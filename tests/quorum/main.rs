@@ -1,7 +1,11 @@
 //! A small state machine on a replicated log, without a broker: three members keep one sum, and go on with it when their leader is gone.
+//! `controller` has the real one.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::disallowed_methods, reason = "tests")]
 
+#[path = "../raft/chance.rs"]
+mod chance;
+mod controller;
 mod member;
 
 use mqcontainer::protocol::raft::{MemberId, Message};

@@ -1,0 +1,99 @@
+//! Controllers in containers: their files, their ports, their pages.
+
+use std::path::Path;
+
+use mqcontainer::config::{Config, summary};
+use mqcontainer::container::outside;
+use mqcontainer::protocol::codes::request;
+use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::headers::controller::ApplyBrokerIdRequest;
+use mqcontainer::protocol::ids::BrokerId;
+use tempfile::TempDir;
+
+use crate::support::{Outcome, Peer, Running, free_port, until};
+
+/// A container with nothing but one of these Controllers.
+pub async fn start(folder: TempDir, addresses: &[String], number: usize) -> Outcome<Running> {
+    let peers: Vec<String> =
+        addresses.iter().enumerate().map(|(number, address)| format!("n{number}-{address}")).collect();
+    let (admin, http, store) = (free_port(), free_port(), folder.path());
+    let text = format!(
+        "[container]\nlistenPort = {admin}\nbindAddress = \"127.0.0.1\"\n[http]\nlisten = \"127.0.0.1:{http}\"\n\
+         [controller]\ncontrollerDLegerPeers = {peers:?}\ncontrollerDLegerSelfId = \"n{number}\"\ncontrollerStorePath = {store:?}"
+    );
+    Running::from_text(folder, &text, (admin, 0), |env| env).await
+}
+
+async fn shows(running: &Running, path: &str, status: u16, text: &str) {
+    until(text, || async { running.page(path).await.is_ok_and(|page| page.0 == status && page.1.contains(text)) })
+        .await;
+}
+
+/// Makes a broker name known to whichever of them leads.
+async fn apply(addresses: &[String], name: &str) {
+    let mut command = Command { code: request::CONTROLLER_APPLY_BROKER_ID, ..Command::default() };
+    ApplyBrokerIdRequest { cluster_name: "c", broker_name: name, broker_id: BrokerId(1), check_code: "x" }
+        .encode(&mut command.ext);
+    let peer = Peer::new();
+    until("a leader gives the id", || async {
+        for address in addresses {
+            if peer.call(address, command.clone()).await.is_ok() {
+                return true;
+            }
+        }
+        false
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn three_controllers_go_on_while_each_is_restarted() -> Outcome<()> {
+    let addresses = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
+    let mut all = vec![start(TempDir::new()?, &addresses, 0).await?];
+    shows(&all[0], "/readyz", 503, "Controller n0 of controller has no leader").await;
+    for number in 1..3 {
+        all.push(start(TempDir::new()?, &addresses, number).await?);
+    }
+    for running in &all {
+        shows(running, "/readyz", 200, "in term").await;
+    }
+    for number in 0..3 {
+        let folder = all.remove(number).stop().await;
+        apply(&addresses, &format!("broker-{number}")).await;
+        all.insert(number, start(folder, &addresses, number).await?);
+        shows(&all[number], "/brokers", 200, &format!("broker-{number}")).await;
+    }
+    let labels = format!(r#"address="{}",group="controller",peer_id="n0""#, addresses[0]);
+    shows(&all[0], "/metrics", 200, &format!("\nrole{{{labels}}} ")).await;
+    shows(&all[0], "/metrics", 200, &format!(r#"active_broker_num{{{labels},cluster="c",broker_set="broker-0"}} 0"#))
+        .await;
+    shows(&all[0], "/metrics", 200, &format!(r#"request_total{{{labels},request_type="CONTROLLER_APPLY_BROKER_ID""#))
+        .await;
+    for running in all {
+        running.stop().await;
+    }
+    Ok(())
+}
+
+#[test]
+fn javas_files_are_taken_as_they_are() {
+    let check = |text: &str, expected: &str| {
+        let said = match Config::load(Path::new("x.conf"), text.as_bytes(), &outside()) {
+            Ok((config, _)) => summary(&config),
+            Err(errors) => errors.to_string(),
+        };
+        assert!(said.starts_with(expected), "{text}\n{said}");
+    };
+    let three = "controllerDLegerGroup = group1\ncontrollerDLegerPeers = n0-127.0.0.1:9878;n1-127.0.0.1:9868;n2-127.0.0.1:9858\n";
+    let (second, alone) = (format!("{three}controllerDLegerSelfId = n1\n"), "controller  0.0.0.0:9868, n1 of group1");
+    check(&second, alone);
+    check(&format!("{second}scanNotActiveBrokerInterval=500\nmetricsExporterType=PROM"), alone);
+    let inside = format!("{second}enableControllerInNamesrv = true\nmetricsExporterType=PROM\n");
+    check(&format!("{inside}listenPort = 9886"), &format!("namesrv     0.0.0.0:9886\n{alone}"));
+    check(&format!("{second}enableControllerInNamesrv = false"), "namesrv     0.0.0.0:9876\nregisters");
+    check("controllerType=jRaft\njRaftServerId=localhost:9882", "controller  0.0.0.0:9772, n2 of jRaft-Controller");
+    check(&format!("{inside}listenPort = 9868"), "x.conf:2: port 9868");
+    check(three, "x.conf:1: controllerDLegerSelfId is missing");
+    check(&format!("{three}controllerDLegerSelfId = n7"), "x.conf:3: controllerDLegerSelfId = n7 is not among");
+    check("controllerDLegerPeers = n0-a:1;n0-b:1", "x.conf:1: controllerDLegerPeers has the number 0");
+}

@@ -1,0 +1,178 @@
+//! Controllers and brokers of both implementations in every mix, all started with Java's files.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::json::from_java;
+use serde_json::Value;
+
+use crate::run::Running;
+use crate::server::{Broker, Peer, Server, free_ports};
+use crate::support::{self, Outcome, until};
+use crate::toolchain::{self, Java};
+
+#[test]
+fn java_brokers_under_our_controllers() {
+    switch_twice(Peer::Ours, [Peer::Java, Peer::Java]);
+}
+
+/// The first replica is master, is killed, comes back, and becomes master again.
+fn switch_twice(controllers: Peer, peers: [Peer; 2]) {
+    let Some(java) = toolchain::java() else { return };
+    let directory = tempfile::tempdir().unwrap();
+    let size = if controllers == Peer::Ours { 3 } else { 1 };
+    let (mut names, addresses) = start_controllers(java, controllers, size, directory.path());
+    // No master is taken for dead because the machine is busy. A Java slave asks for its first byte with its first heartbeat.
+    let more = format!(
+        "enableControllerMode=true\ncontrollerAddr={}\nallAckInSyncStateSet=true\nbrokerRole=SLAVE\nbrokerId=-1\n\
+         controllerHeartBeatTimeoutMills=120000\nhaMaxTimeSlaveNotCatchup=120000\nhaSendHeartbeatInterval=200\nregisterNameServerPeriod=10000",
+        addresses.join(";")
+    );
+    let brokers = [1, 2].map(|id| Broker::replica("broker-c", id, &more, directory.path()));
+    names.brokers.push(brokers[0].clone());
+    let begin = |number: usize, life: &str| {
+        Server::member(java, peers[number], &folder(directory.path(), life), &brokers[number], &names)
+    };
+    // A Java master that is deposed while it lives may acknowledge what no other replica has.
+    let way_back = if peers[1] == Peer::Ours { "electMaster" } else { "kill" };
+
+    let mut first = begin(0, "first");
+    let arguments = [&addresses[0], "broker-c", &brokers[0].address(), &brokers[1].address(), way_back];
+    let mut clients = Running::java(java, &names, "Switched", &arguments);
+    clients.wants("the second starts", &[&names, &first]);
+    let mut second = begin(1, "second");
+    clients.done();
+    clients.wants("the first is killed", &[&names, &first, &second]);
+    first.kill();
+    clients.done();
+    clients.wants("the first is back", &[&names, &first, &second]);
+    let first = begin(0, "first-again");
+    clients.done();
+    clients.wants("the second is killed", &[&names, &first, &second]);
+    second.kill();
+    clients.done();
+    clients.ends(&[&names, &first, &second]);
+}
+
+/// Code, fields and body of a request, and the code of its answer. Nobody listens at the replicas' addresses.
+const REQUESTS: &[(i32, &str, &str, i32)] = &[
+    (1004, "", "", 2008),
+    (1003, "brokerId=1 brokerAddress=ONE", "", 2010),
+    (1002, "brokerId=1 designateElect=false", "", 2010),
+    (1001, "masterBrokerId=1 masterEpoch=1", r#"{"syncStateSet":[1],"syncStateSetEpoch":1}"#, 2013),
+    (1011, "", "", 2009),
+    (1012, "", "", 0),
+    (1013, "appliedBrokerId=2 registerCheckCode=ONE;1", "", 2014),
+    (1013, "appliedBrokerId=1 registerCheckCode=ONE;1", "", 0),
+    (1013, "appliedBrokerId=1 registerCheckCode=ONE;1", "", 0),
+    (1013, "appliedBrokerId=1 registerCheckCode=TWO;2", "", 2014),
+    (1012, "", "", 0),
+    (1013, "appliedBrokerId=2 registerCheckCode=ONE;2", "", 0),
+    (1013, "appliedBrokerId=3 registerCheckCode=ONE;3", "", 0),
+    (1003, "brokerId=1 brokerAddress=ONE", "", 0),
+    (904, "brokerAddr=ONE", "", 2005),
+    (904, "brokerId=1 brokerAddr=ONE heartbeatTimeoutMills=600000", "", 0),
+    (1002, "brokerId=1 designateElect=false", "", 0),
+    (1003, "brokerId=2 brokerAddress=TWO", "", 0),
+    (904, "brokerId=2 brokerAddr=TWO heartbeatTimeoutMills=600000", "", 0),
+    (1002, "brokerId=2 designateElect=false", "", 2011),
+    (1002, "brokerId=2 designateElect=true", "", 2012),
+    (1001, "masterBrokerId=1 masterEpoch=1", r#"{"syncStateSet":[1],"syncStateSetEpoch":1}"#, 2013),
+    (1001, "masterBrokerId=2 masterEpoch=1", r#"{"syncStateSet":[1,2],"syncStateSetEpoch":1}"#, 2002),
+    (1001, "masterBrokerId=1 masterEpoch=0", r#"{"syncStateSet":[1,2],"syncStateSetEpoch":1}"#, 2000),
+    (1001, "masterBrokerId=1 masterEpoch=1", r#"{"syncStateSet":[1,2],"syncStateSetEpoch":0}"#, 2001),
+    (1001, "masterBrokerId=1 masterEpoch=1", r#"{"syncStateSet":[1,9],"syncStateSetEpoch":1}"#, 2003),
+    (1001, "masterBrokerId=1 masterEpoch=1", r#"{"syncStateSet":[1,3],"syncStateSetEpoch":1}"#, 2006),
+    (1001, "masterBrokerId=1 masterEpoch=1", r#"{"syncStateSet":[2],"syncStateSetEpoch":1}"#, 2013),
+    (1001, "masterBrokerId=1 masterEpoch=1", r#"{"syncStateSet":[1,2],"syncStateSetEpoch":1}"#, 0),
+    (1006, "", r#"["b","nobody"]"#, 0),
+    (1002, "brokerId=2 designateElect=true", "", 0),
+    (1004, "", "", 0),
+    (1011, "", "", 2009),
+    (1011, "brokerControllerIdsToClean=1", "", 2009),
+    (1011, "brokerControllerIdsToClean=x", "", 2009),
+    (1011, "brokerControllerIdsToClean=3", "", 0),
+    (1012, "", "", 0),
+    (1006, "", r#"["b"]"#, 0),
+    (1011, "isCleanLivingBroker=true", "", 0),
+    (1004, "", "", 2008),
+    (1009, "", "configStorePath=x", 16),
+];
+
+#[test]
+fn our_controller_answers_as_javas_does() -> Outcome<()> {
+    let Some(java) = toolchain::java() else { return Ok(()) };
+    let directory = tempfile::tempdir()?;
+    let (_java, javas) = start_controllers(java, Peer::Java, 1, &folder(directory.path(), "java"));
+    let (_ours, ours) = start_controllers(java, Peer::Ours, 1, &folder(directory.path(), "ours"));
+    let (one, two) = (address(), address());
+    tokio::runtime::Runtime::new()?.block_on(async {
+        let peer = support::Peer::new();
+        for (code, fields, body, expected) in REQUESTS {
+            let request = command(*code, &fields.replace("ONE", &one).replace("TWO", &two), body);
+            let (wanted, found) = (peer.ask(&javas[0], request.clone()).await?, peer.ask(&ours[0], request).await?);
+            let what = format!("{code} {fields} {body}: {wanted:?} {found:?}");
+            assert_eq!((wanted.code, found.code), (*expected, *expected), "{what}");
+            if matches!(expected, 0 | 2011) {
+                let json = |answer: &Command| from_java::<Value>(&answer.body.to_bytes()).ok();
+                assert!(wanted.ext.iter().all(|(name, value)| found.ext.get(name) == Some(value)), "{what}");
+                assert_eq!(json(&wanted), json(&found), "{what}");
+            }
+        }
+        Ok(())
+    })
+}
+
+/// A NameServer with the first Controller inside, and a process for each further one; with their addresses, once one of them leads.
+fn start_controllers(java: &Java, peer: Peer, size: usize, directory: &Path) -> (Server, Vec<String>) {
+    let directory = folder(directory, "controllers");
+    let (port, home) = (free_ports(&[0]), directory.display());
+    let addresses: Vec<String> = (0..size).map(|_| address()).collect();
+    let peers: Vec<String> =
+        addresses.iter().enumerate().map(|(number, address)| format!("n{number}-{address}")).collect();
+    let mut server = Server::empty(&directory, format!("127.0.0.1:{port}"), Vec::new());
+    for number in 0..size {
+        let mut text = format!(
+            "controllerDLegerGroup = group1\ncontrollerDLegerPeers = {}\ncontrollerDLegerSelfId = n{number}\ncontrollerStorePath = {home}\n\
+             mappedFileSize = 1048576\n",
+            peers.join(";")
+        );
+        let mut class = "org.apache.rocketmq.controller.ControllerStartup";
+        if number == 0 {
+            text += &format!("enableControllerInNamesrv = true\nlistenPort = {port}\nkvConfigPath = {home}/kv.json\n");
+            class = "org.apache.rocketmq.namesrv.NamesrvStartup";
+        }
+        let conf = directory.join(format!("n{number}.conf"));
+        fs::write(&conf, text).unwrap();
+        server.add_process(java, peer, class, &conf);
+    }
+    tokio::runtime::Runtime::new().unwrap().block_on(until("a Controller leads", || async {
+        for address in &addresses {
+            if support::Peer::new().call(address, command(1012, "", "")).await.is_ok() {
+                return true;
+            }
+        }
+        false
+    }));
+    (server, addresses)
+}
+
+fn command(code: i32, fields: &str, body: &str) -> Command {
+    let mut command = Command { code, body: body.as_bytes().to_vec().into(), ..Command::default() };
+    for field in format!("clusterName=c brokerName=b {fields}").split_whitespace() {
+        let (name, value) = field.split_once('=').unwrap();
+        command.ext.set(name, value);
+    }
+    command
+}
+
+fn address() -> String {
+    format!("127.0.0.1:{}", free_ports(&[0]))
+}
+
+fn folder(directory: &Path, name: &str) -> PathBuf {
+    let path = directory.join(name);
+    fs::create_dir_all(&path).unwrap();
+    path
+}
