@@ -97,7 +97,7 @@ impl Core {
             // A link of a term that is over; it has been told to end.
             Incoming::Following { reign, .. } if !self.follows_in(reign.map(|reign| reign.term)) => {}
             Incoming::Following { leader, dialect, reign } => {
-                tracing::info!(broker = %self.turn.identity, leader, ?dialect, "follows");
+                tracing::info!(broker = %self.turn.identity, leader, has_epochs = dialect == Dialect::Ours, "follows");
                 self.leadership.replicas.following = Some(leader);
                 // A Java leader has said nothing of its log yet.
                 self.leadership.replicas.agrees = dialect == Dialect::Ours;

@@ -9,6 +9,7 @@
 //! Invariants: decode(encode(x)) == x; any split of the input gives the same frames; nothing is allocated by a length
 //! that has not been checked against what is there. Must not know: sockets, brokers, the store's files.
 
+pub mod auto_switch;
 pub mod batch;
 pub mod body;
 pub mod codes;

@@ -10,7 +10,7 @@ use super::epochs::Epochs;
 use super::follower::{Follower, Step};
 use super::link::local::LocalLink;
 use super::link::tcp::{self, Answered};
-use super::link::{FrameSource, LinkError, ReportSink};
+use super::link::{FrameSource, LinkError, ReportSink, auto_switch};
 use super::sender::{Closed, LinkOptions, LogState};
 use crate::env::mailbox;
 use crate::env::{Env, Stream};
@@ -192,9 +192,18 @@ impl<T> Following<T> {
         let mut stream = connecting.await.map_err(|_| Ended::Timeout)?.map_err(LinkError::from)?;
         let state = self.log.borrow_and_update().clone();
         let hello = follower.connected(self.now(), &state);
+        let silence = Duration::from_millis(self.options.housekeeping.unsigned_abs());
+        if let Some((me, term)) = state.controlled.filter(|me| me.master_is_java).zip(leader.term) {
+            let greeted = tokio::time::timeout(silence, auto_switch::greet(stream, me, term)).await;
+            let (welcome, frames, reports) =
+                greeted.map_err(|_| Closed::Silent { millis: self.options.housekeeping })??;
+            self.agree(follower, &welcome).await?;
+            let link = Link { frames: FrameSource::AutoSwitch(frames), reports: ReportSink::AutoSwitch(reports) };
+            // To the broker it is a leader with epochs, like one of ours.
+            return Ok((link, Dialect::Ours, welcome.reign));
+        }
         let is_learner = state.controlled.is_some_and(|controlled| controlled.is_learner);
         let hello = if is_learner { hello.encode_as_learner() } else { hello.encode() };
-        let silence = Duration::from_millis(self.options.housekeeping.unsigned_abs());
         let greeted = tokio::time::timeout(silence, tcp::greet(&mut stream, &hello)).await;
         let answered = greeted.map_err(|_| Closed::Silent { millis: self.options.housekeeping })??;
         let (dialect, buffer, reign) = match answered {

@@ -10,12 +10,13 @@ use tokio::sync::watch;
 
 use super::Incoming;
 use super::link::tcp::{self, Introduction, Listener};
-use super::link::{Frame, Frames, LinkError, Reports, local};
+use super::link::{Frame, Frames, LinkError, Reports, auto_switch, local};
 use super::progress::{Replica, Session, SessionId};
 use super::rate::Rate;
 use super::sender::{Closed, LinkOptions, LogState, Sender, Step};
 use crate::env::mailbox::{self, Receiver};
 use crate::env::{Arrival, Env, Place, Places, Share, Stream, TaskKind, WhenFull};
+use crate::protocol::auto_switch::SlaveFrame;
 use crate::protocol::ha::{Dialect, Head, Hello, LeaderInfo, Report, Welcome};
 use crate::protocol::ids::{Moment, PhysicalOffset};
 use crate::protocol::raft::Term;
@@ -147,8 +148,12 @@ impl Leading {
 
     async fn serve_tcp(self: Arc<Self>, stream: Stream) {
         let remote = stream.remote();
-        let (mut reader, mut writer) = stream.into_split();
         let silence = Duration::from_millis(self.options.housekeeping.unsigned_abs());
+        let is_controlled = self.log.borrow().controlled.is_some();
+        if is_controlled && tokio::time::timeout(silence, auto_switch::is_spoken_on(&stream)).await == Ok(true) {
+            return self.serve_auto_switch(stream, silence).await;
+        }
+        let (mut reader, mut writer) = stream.into_split();
         let introduction = match tokio::time::timeout(silence, tcp::introduction(&mut reader)).await {
             Ok(Ok(introduction)) => introduction,
             Ok(Err(error)) => return self.turn_away(remote, &error),
@@ -176,6 +181,23 @@ impl Leading {
         let reports = Reports::Tcp(tcp::ReportSource::new(reader, dialect));
         let frames = Frames::Tcp(tcp::FrameSink::new(writer, dialect));
         self.session(dialect, (replica, Some(remote), term), first, reports, frames).await;
+    }
+
+    async fn serve_auto_switch(self: Arc<Self>, stream: Stream, silence: Duration) {
+        let (remote, (reader, writer)) = (stream.remote(), stream.into_split());
+        let opened = tokio::time::timeout(silence, auto_switch::ReportSource::open(reader)).await;
+        let Ok(Ok((SlaveFrame::Hello { broker, from_last_file, is_learner }, reports))) = opened else {
+            return self.turn_away(remote, &"no greeting of a broker with enableControllerMode");
+        };
+        let log = self.log.borrow().clone();
+        if !log.leads {
+            return self.turn_away(remote, &Closed::Term { link: log.term, now: log.term });
+        }
+        let replica = if is_learner { Replica::Learner(broker) } else { Replica::Broker(broker) };
+        // To a sender, Java's dialect means that an empty slave gets the newest file only.
+        let dialect = if from_last_file { Dialect::Java } else { Dialect::Ours };
+        let frames = Frames::AutoSwitch(auto_switch::FrameSink::new(writer, &log));
+        self.session(dialect, (replica, Some(remote), log.term), None, Reports::AutoSwitch(reports), frames).await;
     }
 
     async fn serve_local(self: Arc<Self>, call: local::Call) {
@@ -235,11 +257,15 @@ impl Leading {
         mut frames: Frames,
     ) {
         let id = SessionId(self.sessions.fetch_add(1, Ordering::Relaxed));
+        let mut options = self.options;
+        if let Frames::AutoSwitch(_) = frames {
+            options.batch = options.batch.min(auto_switch::BATCH_BYTES_MAX);
+        }
         let mut running = Running {
             leading: &self,
             id,
             who: (replica, remote, term),
-            sender: Sender::new(self.options, dialect, term, self.now()),
+            sender: Sender::new(options, dialect, term, self.now()),
             traffic: Arc::default(),
             opened: false,
         };

@@ -328,7 +328,7 @@ impl Sender {
     /// What is confirmed of the bytes that were sent, if the follower does not know yet.
     fn unconfirmed(&self, log: &LogState) -> Option<PhysicalOffset> {
         let end = log.controlled?.confirmed.min(self.next?);
-        (self.dialect == Dialect::Ours && log.term == self.term && end > self.confirmed.0).then_some(end)
+        (log.term == self.term && end > self.confirmed.0).then_some(end)
     }
 
     /// The frame that tells it, if that goes out now.

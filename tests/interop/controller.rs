@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::ids::QueueOffset;
 use mqcontainer::protocol::json::from_java;
 use serde_json::Value;
 
@@ -17,19 +18,28 @@ fn java_brokers_under_our_controllers() {
     switch_twice(Peer::Ours, [Peer::Java, Peer::Java]);
 }
 
+#[test]
+fn our_brokers_under_javas_controller() {
+    switch_twice(Peer::Java, [Peer::Ours, Peer::Ours]);
+}
+
+#[test]
+fn a_java_master_and_our_slave_under_our_controllers() {
+    switch_twice(Peer::Ours, [Peer::Java, Peer::Ours]);
+}
+
+#[test]
+fn our_master_and_a_java_slave_under_javas_controller() {
+    switch_twice(Peer::Java, [Peer::Ours, Peer::Java]);
+}
+
 /// The first replica is master, is killed, comes back, and becomes master again.
 fn switch_twice(controllers: Peer, peers: [Peer; 2]) {
     let Some(java) = toolchain::java() else { return };
     let directory = tempfile::tempdir().unwrap();
     let size = if controllers == Peer::Ours { 3 } else { 1 };
     let (mut names, addresses) = start_controllers(java, controllers, size, directory.path());
-    // No master is taken for dead because the machine is busy. A Java slave asks for its first byte with its first heartbeat.
-    let more = format!(
-        "enableControllerMode=true\ncontrollerAddr={}\nallAckInSyncStateSet=true\nbrokerRole=SLAVE\nbrokerId=-1\n\
-         controllerHeartBeatTimeoutMills=120000\nhaMaxTimeSlaveNotCatchup=120000\nhaSendHeartbeatInterval=200\nregisterNameServerPeriod=10000",
-        addresses.join(";")
-    );
-    let brokers = [1, 2].map(|id| Broker::replica("broker-c", id, &more, directory.path()));
+    let brokers = replicas(&addresses, directory.path());
     names.brokers.push(brokers[0].clone());
     let begin = |number: usize, life: &str| {
         Server::member(java, peers[number], &folder(directory.path(), life), &brokers[number], &names)
@@ -53,6 +63,100 @@ fn switch_twice(controllers: Peer, peers: [Peer; 2]) {
     second.kill();
     clients.done();
     clients.ends(&[&names, &first, &second]);
+}
+
+/// Java keeps an epoch in which nothing was written and drops the next one, so as master it disowns bytes that it has.
+#[test]
+fn what_a_java_master_disowns_is_copied_again_and_stores_change_hands() -> Outcome<()> {
+    let Some(java) = toolchain::java() else { return Ok(()) };
+    let directory = tempfile::tempdir()?;
+    let (names, addresses) = start_controllers(java, Peer::Ours, 1, directory.path());
+    let brokers = replicas(&addresses, directory.path());
+    let begin = |number: usize, peer, life| {
+        Server::member(java, peer, &folder(directory.path(), life), &brokers[number], &names)
+    };
+    let runtime = tokio::runtime::Runtime::new()?;
+    let group = Operator {
+        peer: runtime.block_on(async { support::Peer::new() }),
+        controller: &addresses[0],
+        brokers: &brokers,
+    };
+
+    let (mut javas, ours) = (begin(0, Peer::Java, "java"), begin(1, Peer::Ours, "ours"));
+    runtime.block_on(async {
+        // The first time the epoch that Java keeps is its only one.
+        for (master, message) in
+            [(1, Some("a")), (0, Some("b")), (1, Some("c")), (0, None), (1, Some("d")), (0, Some("e"))]
+        {
+            group.make_master(master).await;
+            if let Some(body) = message {
+                group.send(master, body).await;
+            }
+        }
+    });
+    assert!(ours.logs().contains("what only this copy has is set aside"), "{}", ours.logs());
+    let epochs = |broker: &Broker| fs::read_to_string(broker.store.join("epochFileCheckpoint"));
+    let before = epochs(&brokers[0])?;
+    assert_eq!(epochs(&brokers[1])?, before);
+
+    runtime.block_on(group.make_master(1));
+    javas.kill();
+    ours.stop();
+    let _swapped = (begin(1, Peer::Java, "java-again"), begin(0, Peer::Ours, "ours-again"));
+    for master in [1, 0] {
+        runtime.block_on(group.make_master(master));
+        assert_eq!(runtime.block_on(group.read(master)), ["a", "b", "c", "d", "e"]);
+        let now = epochs(&brokers[master])?;
+        assert!(before.lines().skip(2).all(|epoch| now.lines().any(|line| line == epoch)), "{before}{now}");
+    }
+    Ok(())
+}
+
+/// Somebody who moves the master between two replicas.
+struct Operator<'a> {
+    peer: support::Peer,
+    controller: &'a str,
+    brokers: &'a [Broker; 2],
+}
+
+impl Operator<'_> {
+    /// Returns when the other one follows it and is in sync.
+    async fn make_master(&self, number: usize) {
+        let (master, slave) = (self.brokers[number].address(), self.brokers[1 - number].address());
+        let elect = command(1002, &format!("brokerName=broker-c brokerId={} designateElect=true", number + 1), "");
+        let is_in_sync = || async {
+            let answer =
+                self.peer.ask(self.controller, elect.clone()).await.ok().filter(|answer| answer.code == 2011)?;
+            let set = from_java::<Value>(&answer.body.to_bytes()).ok()?["syncStateSet"].as_array()?.len();
+            // A Java slave would hear it from its NameServer, ten seconds later.
+            let source = self.peer.call(&master, command(906, "", "")).await.ok()?;
+            source.ext.get("masterHaAddress").filter(|address| !address.is_empty())?;
+            let follows = self.peer.ha_status(&master).await.ok()?.ha_connection_info.iter().any(|link| link.diff == 0);
+            if !follows {
+                self.peer.call(&slave, Command { code: 906, ext: source.ext, ..Command::default() }).await.ok()?;
+            }
+            Some(set == 2 && follows)
+        };
+        until(&format!("replica {} is master of two", number + 1), || async { is_in_sync().await == Some(true) }).await;
+    }
+
+    async fn send(&self, master: usize, body: &str) {
+        until("it is stored", || async {
+            self.peer.send(&self.brokers[master].address(), "orders", body).await.is_ok()
+        })
+        .await;
+    }
+
+    /// One whose answer came late may be there twice.
+    async fn read(&self, master: usize) -> Vec<String> {
+        let pull = || async {
+            self.peer.pull(&self.brokers[master].address(), "orders", QueueOffset(0)).await.unwrap_or_default()
+        };
+        until("the last one is shown", || async { pull().await.last().is_some_and(|last| last == "e") }).await;
+        let mut bodies = pull().await;
+        bodies.dedup();
+        bodies
+    }
 }
 
 /// Code, fields and body of a request, and the code of its answer. Nobody listens at the replicas' addresses.
@@ -122,6 +226,17 @@ fn our_controller_answers_as_javas_does() -> Outcome<()> {
         }
         Ok(())
     })
+}
+
+/// Two replicas with what Java's `conf/controller` has.
+fn replicas(addresses: &[String], directory: &Path) -> [Broker; 2] {
+    // No master is taken for dead because the machine is busy. A Java slave asks for its first byte with its first heartbeat.
+    let more = format!(
+        "enableControllerMode=true\ncontrollerAddr={}\nallAckInSyncStateSet=true\nbrokerRole=SLAVE\nbrokerId=-1\n\
+         controllerHeartBeatTimeoutMills=120000\nhaMaxTimeSlaveNotCatchup=120000\nhaSendHeartbeatInterval=200\nregisterNameServerPeriod=10000",
+        addresses.join(";")
+    );
+    [1, 2].map(|id| Broker::replica("broker-c", id, &more, directory))
 }
 
 /// A NameServer with the first Controller inside, and a process for each further one; with their addresses, once one of them leads.

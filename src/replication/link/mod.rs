@@ -1,4 +1,4 @@
-//! Carriers of the same messages: a TCP connection, or two queues between brokers of one process.
+//! Carriers of the same messages: a TCP connection, one in Java's AutoSwitchHA, or two queues between brokers of one process.
 //!
 //! ```text
 //!   leader                                        follower
@@ -9,6 +9,7 @@
 //! What a local link carries is not copied: the bytes read from the leader's file are those the follower appends. Every operation
 //! that waits may be dropped and started again without losing anything, so a session waits for several at a time.
 
+pub mod auto_switch;
 pub mod local;
 pub mod tcp;
 
@@ -45,6 +46,8 @@ pub enum LinkError {
 pub enum Reports {
     /// Over the network.
     Tcp(tcp::ReportSource),
+    /// The other side is a Java broker under a Controller.
+    AutoSwitch(auto_switch::ReportSource),
     /// From a broker of this process.
     Local(local::ReportSource),
 }
@@ -57,6 +60,7 @@ impl Reports {
     pub async fn next(&mut self) -> Result<Report, LinkError> {
         match self {
             Reports::Tcp(source) => source.next().await,
+            Reports::AutoSwitch(source) => source.next().await,
             Reports::Local(source) => source.next().await,
         }
     }
@@ -66,6 +70,8 @@ impl Reports {
 pub enum Frames {
     /// Over the network.
     Tcp(tcp::FrameSink),
+    /// The other side is a Java broker under a Controller.
+    AutoSwitch(auto_switch::FrameSink),
     /// To a broker of this process.
     Local(local::FrameSink),
 }
@@ -76,6 +82,7 @@ impl Frames {
     pub fn is_idle(&self) -> bool {
         match self {
             Frames::Tcp(sink) => sink.is_idle(),
+            Frames::AutoSwitch(java) => java.sink.is_idle(),
             Frames::Local(sink) => sink.is_idle(),
         }
     }
@@ -84,6 +91,7 @@ impl Frames {
     pub fn put(&mut self, frame: Frame) {
         match self {
             Frames::Tcp(sink) => sink.put(frame),
+            Frames::AutoSwitch(sink) => sink.put(frame),
             Frames::Local(sink) => sink.put(frame),
         }
     }
@@ -95,6 +103,7 @@ impl Frames {
     pub async fn flush(&mut self) -> Result<(), LinkError> {
         match self {
             Frames::Tcp(sink) => sink.flush().await,
+            Frames::AutoSwitch(java) => java.sink.flush().await,
             Frames::Local(sink) => sink.flush().await,
         }
     }
@@ -104,6 +113,8 @@ impl Frames {
 pub enum FrameSource {
     /// Over the network.
     Tcp(tcp::FrameSource),
+    /// The other side is a Java broker under a Controller.
+    AutoSwitch(auto_switch::FrameSource),
     /// From a broker of this process.
     Local(local::FrameSource),
 }
@@ -116,6 +127,7 @@ impl FrameSource {
     pub async fn next(&mut self) -> Result<Frame, LinkError> {
         match self {
             FrameSource::Tcp(source) => source.next().await,
+            FrameSource::AutoSwitch(source) => source.next().await,
             FrameSource::Local(source) => source.next().await,
         }
     }
@@ -125,6 +137,8 @@ impl FrameSource {
 pub enum ReportSink {
     /// Over the network.
     Tcp(tcp::ReportSink),
+    /// The other side is a Java broker under a Controller.
+    AutoSwitch(auto_switch::ReportSink),
     /// To a broker of this process.
     Local(local::ReportSink),
 }
@@ -137,6 +151,7 @@ impl ReportSink {
     pub async fn send(&mut self, report: Report) -> Result<(), LinkError> {
         match self {
             ReportSink::Tcp(sink) => sink.send(report).await,
+            ReportSink::AutoSwitch(sink) => sink.send(report).await,
             ReportSink::Local(sink) => sink.send(report),
         }
     }

@@ -165,11 +165,19 @@ impl FrameSink {
     }
 
     pub(super) fn put(&mut self, frame: Frame) {
+        let dialect = self.dialect;
+        self.put_with(|head| {
+            frame.head.encode(dialect, head);
+            frame.body
+        });
+    }
+
+    /// `encode` writes the head and returns the body.
+    pub(super) fn put_with(&mut self, encode: impl FnOnce(&mut Vec<u8>) -> Bytes) {
         assert!(self.is_idle(), "one frame at a time");
         self.head.clear();
-        frame.head.encode(self.dialect, &mut self.head);
         self.head_sent = 0;
-        self.body = frame.body;
+        self.body = encode(&mut self.head);
     }
 
     pub(super) async fn flush(&mut self) -> Result<(), LinkError> {
