@@ -28,7 +28,9 @@ impl Core {
 
     /// Tries escapes again that have failed, and asks the master how far it is: one of Java does not say so in its log.
     pub(super) fn keep_timers(&mut self, actions: &mut Vec<Action>) {
-        let follows = self.turn.is_slave() && self.in_group().is_none() && self.leadership.replicas.following.is_some();
+        // Who may be elected goes by the log where it can: the master may be further than what survives it.
+        let asks = self.replica().map_or(self.in_group().is_none(), |replica| replica.for_links().master_is_java);
+        let follows = self.turn.is_slave() && asks && self.leadership.replicas.following.is_some();
         if self.schedule.timers.asks_master(&self.turn, follows) {
             let command = Command { code: request::GET_TIMER_CHECK_POINT, ..Command::default() };
             actions.push(Action::AskSource { command, then: AfterCall::Timers });

@@ -9,6 +9,7 @@ use crate::broker::event::Event;
 use crate::env::TaskKind;
 use crate::env::mailbox::oneshot;
 use crate::protocol::command::Command;
+use crate::remoting::CallError;
 use crate::store::NewMessage;
 
 /// How long the broker whose log is copied may take for an answer.
@@ -27,7 +28,12 @@ impl Shell {
         let task = async move {
             let timeout = Duration::from_millis(timeout_millis);
             let answer = match &address {
-                Some(address) => client.call(address, command, timeout).await.map_err(|error| error.to_string()),
+                Some(address) => client.call(address, command, timeout).await.map_err(|error| {
+                    if begins_anew(&then, &error) {
+                        client.forget(address, "no answer");
+                    }
+                    error.to_string()
+                }),
                 None => Err("nobody has said where it takes requests".to_owned()),
             };
             // An actor that has ended waits for nothing.
@@ -55,5 +61,15 @@ impl Shell {
             let _ended = results.send(Inbound::Event(Event::Escaped { then, result })).await;
         };
         drop(self.parts.env.tasks.spawn(TaskKind::Read, &self.parts.owner, task));
+    }
+}
+
+/// A replica keeps its own pace: the client's pauses of seconds between attempts would be those of its producers.
+fn begins_anew(then: &AfterCall, error: &CallError) -> bool {
+    let AfterCall::Controlled(question) = then else { return false };
+    match error {
+        CallError::Connect { .. } => true,
+        CallError::Timeout { .. } => question.gives_connection_up(),
+        _ => false,
     }
 }

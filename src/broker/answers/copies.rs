@@ -71,13 +71,11 @@ pub struct Copies<K, T> {
     waiting: Vec<Waiting<T>>,
     /// Under a Controller: the slaves that may be elected. No others are waited for.
     counted: Option<Vec<BrokerId>>,
-    /// The tables of a master when it began to hand over.
-    last: Option<Revisions>,
 }
 
 impl<K, T> Default for Copies<K, T> {
     fn default() -> Self {
-        Copies { watches: Vec::new(), slaves: OrderedMap::new(), waiting: Vec::new(), counted: None, last: None }
+        Copies { watches: Vec::new(), slaves: OrderedMap::new(), waiting: Vec::new(), counted: None }
     }
 }
 
@@ -158,17 +156,9 @@ impl<K: Copy, T> Copies<K, T> {
             .is_some_and(|slave| now.since(slave.heard) < ATTACHED_MILLIS && !slave.has.covers(revisions))
     }
 
-    /// Whether the slaves of a master that hands over have its tables, offsets too, as they were when this was first asked.
-    pub fn have_last(&mut self, now: Moment, current: Revisions) -> bool {
-        let last = *self.last.get_or_insert(current);
-        let has_offsets =
-            |has: Revisions| has.consumer_offsets >= last.consumer_offsets && has.delay_offsets >= last.delay_offsets;
-        self.waiting.is_empty() && self.attached(now).all(|slave| slave.has.covers(last) && has_offsets(slave.has))
-    }
-
     /// The master is none any more: the answers that have waited in vain.
     pub fn abandon(&mut self) -> Vec<T> {
-        (self.counted, self.last) = (Some(Vec::new()), None);
+        self.counted = Some(Vec::new());
         std::mem::take(&mut self.waiting).into_iter().map(|waiting| waiting.waiting).collect()
     }
 

@@ -32,6 +32,11 @@ impl Core {
         self.replica().is_some_and(|replica| !replica.may_write(self.turn.time.steady))
     }
 
+    /// Whether it is a master that makes way for another one.
+    pub(in crate::broker) fn hands_over(&self) -> bool {
+        self.replica().and_then(Replica::as_master).is_some_and(|master| master.has_told_slaves)
+    }
+
     /// The broker is to stop. A master under a Controller hands over first, and serves meanwhile: its slaves fetch its tables.
     pub fn hand_over(&mut self, now: Now) {
         self.elapse(now);
@@ -63,6 +68,8 @@ impl Core {
                     content,
                 });
             }
+            // A slave that confirms this version has fetched all tables since.
+            Effect::LastTables => self.catalogue.topics.touch(now),
             Effect::Sync => actions.push(Action::SyncLog),
             Effect::Follow => {
                 let (term, master) = (replica.term(), replica.master());
@@ -96,9 +103,9 @@ impl Core {
     pub(in crate::broker) fn keep_replica(&mut self, actions: &mut Vec<Action>) {
         let Some(replica) = self.replica() else { return };
         let (term, shown) = (replica.term(), replica.for_links().confirmed);
-        let hands_over = replica.as_master().is_some_and(|master| master.resigns_at.is_some());
+
         let (now, revisions, links) = (self.turn.time.steady, self.revisions(), self.links(term));
-        let is_drained = hands_over && self.answers.copies.have_last(now, revisions) && self.answers.waiters.is_empty();
+        let tables_copied = self.hands_over() && self.answers.copies.are_made(now, WHOLE_SET, revisions);
         let (view, log) = (&self.turn.view, &self.leadership.log);
         let ends = Ends { written: view.log_range().1, flushed: view.flushed() };
         let facts = Facts {
@@ -110,7 +117,8 @@ impl Core {
             has_room: view.has_room(),
             is_linked: self.follows(),
             links: &links,
-            is_drained,
+            producers_wait: !self.answers.waiters.is_empty(),
+            tables_copied,
         };
         self.with_replica(actions, |replica, effects| replica.upkeep(&facts, effects));
 
@@ -154,8 +162,8 @@ impl Core {
         answer: (Question, Result<Command, String>),
         actions: &mut Vec<Action>,
     ) {
-        let (now, newest) = (self.turn.time, self.newest_epoch());
-        self.with_replica(actions, |replica, effects| replica.answered(now, answer, newest, effects));
+        let now = self.turn.time;
+        self.with_replica(actions, |replica, effects| replica.answered(now, answer, effects));
     }
 
     pub(in crate::broker) fn replica_file_saved(

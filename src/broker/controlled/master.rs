@@ -44,13 +44,24 @@ pub(super) struct Master {
     /// Where slaves of ours take requests.
     addresses: OrderedMap<BrokerId, String>,
     /// It takes no more messages, and resigns then at the latest.
-    pub resigns_at: Option<Moment>,
+    resigns_at: Option<Moment>,
+    pub has_told_slaves: bool,
 }
 
 impl Master {
     pub fn new(me: BrokerId, term: Term, set: SyncSet) -> Master {
         let (start, lease, addresses) = Default::default();
-        Master { me, term, phase: Phase::Promoting, start, set, lease, addresses, resigns_at: None }
+        Master {
+            me,
+            term,
+            phase: Phase::Promoting,
+            start,
+            set,
+            lease,
+            addresses,
+            resigns_at: None,
+            has_told_slaves: false,
+        }
     }
 
     /// The Controller names it still.
@@ -68,8 +79,9 @@ impl Master {
     }
 
     pub fn has_handed_over(&self, now: Moment, facts: &Facts<'_>) -> bool {
-        let is_copied = || self.set.agreed().is_empty() || self.set.confirmed() >= facts.ends.written;
-        self.resigns_at.is_some_and(|at| now >= at || self.phase != Phase::Leading || facts.is_drained && is_copied())
+        let is_copied = || facts.tables_copied && !facts.producers_wait && self.set.confirmed() >= facts.ends.written;
+        let has_heirs = self.phase == Phase::Leading && !self.set.agreed().is_empty();
+        self.resigns_at.is_some_and(|at| now >= at || !has_heirs && !facts.producers_wait || is_copied())
     }
 
     pub fn may_write(&self, now: Moment) -> bool {
@@ -90,6 +102,9 @@ impl Master {
         }
         if self.phase != Phase::Leading {
             return;
+        }
+        if self.resigns_at.is_some() && !std::mem::replace(&mut self.has_told_slaves, true) {
+            effects.push(Effect::LastTables);
         }
         self.set.look(now, facts.ends, facts.links);
         if self.set.is_shrinking() && facts.ends.flushed < facts.ends.written {

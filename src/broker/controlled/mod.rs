@@ -49,8 +49,8 @@ pub type Ids = SmallVec<[BrokerId; 4]>;
 /// What a Controller or another replica was asked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Question {
-    /// A heartbeat to the Controller at that place of the list, sent then.
-    Heartbeat(usize, Moment),
+    /// A heartbeat to the Controller at that place of the list, sent then; whether that one has long been silent.
+    Heartbeat(usize, Moment, bool),
     /// The request with this code that leads on to an id or a role, to the Controller at that place, sent then.
     Errand(i32, usize, Moment),
     /// Another SyncStateSet, in this epoch.
@@ -59,6 +59,14 @@ pub enum Question {
     Master(Term),
     /// That a slave of this epoch does not lead, sent then.
     Promise(Term, BrokerId, Moment),
+}
+
+impl Question {
+    /// Whether the next one goes over a new connection if this one gets no answer: after a partition TCP may take minutes to try the old one again.
+    /// Not lightly with a Controller, since Java's takes a closed connection for a dead broker.
+    pub(super) fn gives_connection_up(self) -> bool {
+        matches!(self, Question::Heartbeat(.., true) | Question::Master(_) | Question::Promise(..))
+    }
 }
 
 /// What the broker does next, in this order.
@@ -72,6 +80,8 @@ enum Effect {
     Sync,
     /// The log follows [`Replica::master`] from now on, or nobody.
     Follow,
+    /// The master hands over: its slaves are to fetch its tables once more.
+    LastTables,
     /// Append the first record of the epoch.
     Mark(Term),
     /// It is not the master of this epoch any more, nor on its way.

@@ -40,8 +40,9 @@ pub(super) struct Facts<'a> {
     pub has_room: bool,
     pub is_linked: bool,
     pub links: &'a [Link],
-    /// No producer waits, and the slaves have the tables.
-    pub is_drained: bool,
+    pub producers_wait: bool,
+    /// The slaves have the last tables of a master that hands over.
+    pub tables_copied: bool,
 }
 
 #[derive(Debug)]
@@ -76,6 +77,8 @@ pub struct Replica {
     assignment: Option<Assignment>,
     stage: Stage,
     has_had_role: bool,
+    /// It will not lead in this epoch or an earlier one, as the Controller was told.
+    spent: Term,
     in_doubt: bool,
     /// It does not lead before then.
     promised_until: Moment,
@@ -107,6 +110,7 @@ impl Replica {
             assignment: None,
             stage: Stage::Waiting,
             has_had_role: false,
+            spent: Term(0),
             in_doubt,
             confirmed: PhysicalOffset(0),
             synced: (PhysicalOffset(0), now),
@@ -145,12 +149,13 @@ impl Replica {
         self.session.upkeep(now, heartbeat, effects);
     }
 
-    fn heartbeat(&self, facts: &Facts<'_>, unfit: bool) -> Heartbeat {
+    fn heartbeat(&mut self, facts: &Facts<'_>, unfit: bool) -> Heartbeat {
         let (Term(epoch), is_master) = (self.term(), self.as_master().is_some());
+        self.spent = self.spent.max(if is_master { Term(epoch - 1) } else { Term(epoch).max(facts.newest_epoch) });
         let report = ReplicaReport {
             life: self.life,
             known_epoch: epoch,
-            spent_epoch: if is_master { epoch - 1 } else { epoch.max(facts.newest_epoch.0) },
+            spent_epoch: self.spent.0,
             in_doubt: self.in_doubt,
             unfit,
             stopping: self.leaves_at.is_some() && !is_master,
@@ -218,16 +223,15 @@ impl Replica {
         self.session.saved(file, effects);
     }
 
-    /// `newest` is the newest epoch of the log.
     pub(super) fn answered(
         &mut self,
         now: Now,
         (question, answer): (Question, Result<Command, String>),
-        newest: Term,
+
         effects: &mut Vec<Effect>,
     ) {
         let news = match question {
-            Question::Heartbeat(from, sent) => self.session.heartbeat_answered(now, (from, sent), answer.ok()),
+            Question::Heartbeat(from, sent, _) => self.session.heartbeat_answered(now, (from, sent), answer.ok()),
             Question::Errand(code, from, sent) => {
                 self.session.errand_answered(now, (code, from, sent), answer, effects)
             }
@@ -235,9 +239,7 @@ impl Replica {
             _ => return self.answered_in_role(question, answer.ok(), effects),
         };
         match news {
-            Some(News::Assigned(assignment)) if assignment.epoch >= self.term() => {
-                self.obey(assignment, newest, effects)
-            }
+            Some(News::Assigned(assignment)) if assignment.epoch >= self.term() => self.obey(assignment, effects),
             Some(News::Forgotten) => {
                 self.enter(Stage::Waiting, effects);
                 self.assignment = None;
@@ -268,7 +270,7 @@ impl Replica {
         }
     }
 
-    fn obey(&mut self, assignment: Assignment, newest: Term, effects: &mut Vec<Effect>) {
+    fn obey(&mut self, assignment: Assignment, effects: &mut Vec<Effect>) {
         if self.assignment.is_none() || assignment.epoch > self.term() {
             let (epoch, master) = (assignment.epoch, &assignment.master);
             tracing::info!(broker = self.session.broker_name(), replica = ?self.id(), %epoch, ?master, "the Controller has decided");
@@ -276,7 +278,7 @@ impl Replica {
                 Some((id, _)) if Some(*id) != self.id() => {
                     Stage::Slave(Slave { asks_at: Some(self.now), ..Slave::default() })
                 }
-                Some((id, _)) if self.accepts(&assignment, newest) => {
+                Some((id, _)) if self.accepts(&assignment) => {
                     let set = SyncSet::new(*id, millis(self.mode.slave_patience), self.min_in_sync);
                     Stage::Master(Box::new(Master::new(*id, epoch, set)))
                 }
@@ -291,10 +293,10 @@ impl Replica {
     }
 
     /// Whether this life was elected: an earlier one may have had more in its log, or have written in that epoch.
-    fn accepts(&self, assignment: &Assignment, newest: Term) -> bool {
+    fn accepts(&self, assignment: &Assignment) -> bool {
         let is_meant = match self.session.is_java() {
             true => self.assignment.is_some(),
-            false => assignment.master_life == Some(self.life) && assignment.epoch > newest,
+            false => assignment.master_life == Some(self.life) && assignment.epoch > self.spent,
         };
         is_meant && self.leaves_at.is_none()
     }

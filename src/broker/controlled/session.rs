@@ -86,6 +86,8 @@ pub(super) struct Session {
     /// `controllerAddr`, and behind them a leader that is not among them.
     controllers: Vec<Arc<str>>,
     configured: usize,
+    /// When each has last answered a heartbeat, or its connection was given up.
+    heard: Vec<Moment>,
     leader: Option<usize>,
     /// Who was last asked for the leader.
     asked: usize,
@@ -120,6 +122,7 @@ impl Session {
             interval: interval.min(timeout / BEATS_PER_TIMEOUT),
             controllers: mode.controllers.iter().map(|address| address.as_str().into()).collect(),
             configured: mode.controllers.len(),
+            heard: vec![now; mode.controllers.len() + 1],
             leader: None,
             asked: 0,
             is_java: false,
@@ -197,7 +200,15 @@ impl Session {
         .encode(&mut command.ext);
         report.encode(&mut command.ext);
         for (index, address) in self.controllers.iter().enumerate() {
-            effects.push(Effect::Call(address.to_string(), command.clone(), Question::Heartbeat(index, now)));
+            let is_silent = now.since(self.heard[index]) > self.timeout;
+            if is_silent {
+                self.heard[index] = now;
+            }
+            effects.push(Effect::Call(
+                address.to_string(),
+                command.clone(),
+                Question::Heartbeat(index, now, is_silent),
+            ));
         }
         self.election = match self.is_java {
             // In the Controller's own name, so that the epoch ends also when nobody else can be elected.
@@ -269,6 +280,9 @@ impl Session {
         (from, sent): (usize, Moment),
         answer: Option<Command>,
     ) -> Option<News> {
+        if answer.is_some() {
+            self.heard[from] = now.steady;
+        }
         if answer.as_ref().is_some_and(is_unknown) && self.enrolment == Enrolment::Done {
             return self.apply_again(now);
         }

@@ -15,6 +15,7 @@ use crate::protocol::body::topic::{TopicConfigAndMapping, TopicConfigTable};
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::protocol::headers::group_admin::{AllGroupConfigRequest, AllGroupConfigResponse};
+use crate::protocol::headers::slave::WatchTablesResponse;
 use crate::protocol::headers::topic_admin::{AllTopicConfigRequest, AllTopicConfigResponse};
 use crate::protocol::ids::BrokerId;
 use crate::protocol::json;
@@ -136,6 +137,10 @@ impl Plan {
     /// Its answer, or none.
     pub(super) fn watched(&mut self, now: Duration, answer: Option<Command>) {
         let worked = self.watch.works();
+        if answer.as_ref().is_some_and(|answer| WatchTablesResponse::decode(&answer.ext).is_ok_and(|told| told.is_last))
+        {
+            self.progress.values_mut().for_each(|progress| progress.due = now);
+        }
         for table in self.watch.answered(now, answer) {
             let Some(progress) = self.progress.get_mut(&table) else { continue };
             let due = match table {

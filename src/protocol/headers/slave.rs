@@ -36,5 +36,7 @@ header! {
         consumer_offsets: i64 => "consumerOffsets",
         /// Changes of delay offsets.
         delay_offsets: i64 => "delayOffsets",
+        /// The master hands over: all tables are to be fetched now, before the next question.
+        is_last: bool => "isLast" or false,
     }
 }
