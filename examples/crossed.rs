@@ -14,11 +14,8 @@ mod support;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use mqcontainer::config::Config;
-use mqcontainer::container::{self, Exit};
-use mqcontainer::observe::logs;
 use mqcontainer::protocol::ids::QueueOffset;
-use support::process::Process;
+use support::process::{Process, run_container};
 use support::{Outcome, Peer, broker_table, free_port, until};
 
 const TOPIC: &str = "Crossed";
@@ -28,16 +25,6 @@ fn main() -> Outcome<()> {
     match std::env::args_os().nth(1) {
         Some(file) => run_container(Path::new(&file)),
         None => tokio::runtime::Runtime::new()?.block_on(show()),
-    }
-}
-
-fn run_container(file: &Path) -> Outcome<()> {
-    logs::start(Some("error"), None)?;
-    let outside = container::outside();
-    let (config, _warnings) = Config::load(file, &std::fs::read(file)?, &outside)?;
-    match container::run(config, outside) {
-        Exit::Clean => Ok(()),
-        exit => Err(format!("{exit:?}").into()),
     }
 }
 

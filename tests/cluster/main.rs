@@ -25,6 +25,7 @@ mod journal;
 #[allow(dead_code, reason = "delayed messages are for tests/crash")]
 mod load;
 
+mod controlled;
 mod disk;
 mod dledger;
 mod faults;

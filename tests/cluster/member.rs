@@ -41,17 +41,43 @@ pub struct Member {
 
 impl Member {
     /// A process that is configured by this text; its brokers keep their files below `folder`.
-    pub fn new(folder: &Path, name: &str, text: &str, (place, port): (Place, u16)) -> Outcome<Member> {
-        let file = folder.join(format!("{name}.toml"));
+    pub fn new(folder: &Path, name: &str, text: &str, at: (Place, u16)) -> Outcome<Member> {
+        Member::of_file(folder.join(format!("{name}.toml")), text, at)
+    }
+
+    /// The same with a file in Java's form.
+    pub fn of_conf(folder: &Path, name: &str, text: &str, at: (Place, u16)) -> Outcome<Member> {
+        Member::of_file(folder.join(format!("{name}.conf")), text, at)
+    }
+
+    fn of_file(file: PathBuf, text: &str, (place, port): (Place, u16)) -> Outcome<Member> {
         fs::write(&file, text)?;
         let address = [format!("{}:{port}", place.ip)];
-        Ok(Member { address, place, file, store: folder.join(name), process: None })
+        Ok(Member { address, place, store: file.with_extension(""), file, process: None })
     }
 
     /// Starts it and waits until its store is open; a master that crashed may ask its slave before it serves.
     pub fn start(&mut self) -> Outcome<()> {
-        let program = env!("CARGO_BIN_EXE_mqcontainer");
-        let mut command = match self.place.namespace_of {
+        let mut command = self.command(env!("CARGO_BIN_EXE_mqcontainer"));
+        let (process, _table) = Process::begin(command.args(["--log", "error", "-c"]).arg(&self.file))?;
+        self.process = Some(process);
+        Ok(())
+    }
+
+    /// Starts a class of RocketMQ with its file instead, and does not wait.
+    pub fn start_java(&mut self, class_path: &str, class: &str) -> Outcome<()> {
+        let (mut command, home) = (self.command("java"), self.store.with_extension("home"));
+        command.args(["-Xmx512m", "-Dtls.server.mode=disabled", "-cp", class_path]).env("ROCKETMQ_HOME", &home);
+        for package in ["java.nio", "sun.nio.ch", "jdk.internal.ref", "jdk.internal.misc"] {
+            command.arg(format!("--add-opens=java.base/{package}=ALL-UNNAMED"));
+        }
+        command.arg(format!("-Duser.home={}", home.display())).arg(format!("org.apache.rocketmq.{class}"));
+        self.process = Some(Process::spawn(command.arg("-c").arg(&self.file))?);
+        Ok(())
+    }
+
+    fn command(&self, program: &str) -> Command {
+        match self.place.namespace_of {
             None => Command::new(program),
             // It becomes the program: a kill hits the right one.
             Some(process) => {
@@ -59,10 +85,7 @@ impl Member {
                 command.arg(format!("--net=/proc/{process}/ns/net")).arg(program);
                 command
             }
-        };
-        let (process, _table) = Process::begin(command.args(["--log", "error", "-c"]).arg(&self.file))?;
-        self.process = Some(process);
-        Ok(())
+        }
     }
 
     /// The files of its log, oldest first.

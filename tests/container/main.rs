@@ -12,6 +12,7 @@ mod application;
 mod child;
 mod clock;
 mod containment;
+mod controlled;
 mod controllers;
 mod copies;
 mod dledger;

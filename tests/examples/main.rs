@@ -55,6 +55,11 @@ fn crossed() {
 }
 
 #[test]
+fn controller() {
+    check("controller", &["a slave has taken over: SEND_OK", "the old master is back as a slave, and has [\"1\", "]);
+}
+
+#[test]
 fn dledger() {
     let says = [
         "SEND_OK: two of three members have it",

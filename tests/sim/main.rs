@@ -11,7 +11,7 @@
 //! do with a runtime is done here (surroundings.rs). Faults: a machine dies with all its brokers, with or without its page cache; one broker dies
 //! and its neighbours go on; ways are cut, in one direction too; links break; a disk fails to sync.
 //!
-//! Members of a DLedger group have a world of their own (dledger/).
+//! Members of a DLedger group have a world of their own (dledger/), and so have Controllers with their brokers (controlled/).
 //!
 //! Messages are delayed too, clocks are set, disks are replaced one after the other, and brokers find the folders of others.
 //!
@@ -24,6 +24,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "tests")]
 
 mod bugs;
+mod controlled;
 #[allow(dead_code, reason = "the store uses all of it")]
 mod disk;
 mod dledger;

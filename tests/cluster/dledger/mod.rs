@@ -11,9 +11,9 @@
 //! `FAULTS=50` makes so many of each kind instead of one, `FAULTS_ONLY=leader-kill,loss` only those, `FAULTS_HISTORY=folder` keeps the histories
 //! there; `CRASH_SEED` repeats a run's draws.
 
-mod clients;
+pub mod clients;
 mod group;
-mod history;
+pub mod history;
 mod pauses;
 mod verdict;
 
@@ -109,7 +109,7 @@ fn faults_under_load(kinds: &[Fault], prepare: impl Fn(&Path) -> Outcome<()>) ->
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     runtime.block_on(async {
         let mut draws = Draws::from_environment();
-        let plan = plan(kinds, &mut draws)?;
+        let plan = plan(kinds, Fault::name, 1, &mut draws)?;
         let network = Network::create(draws.next(), MEMBERS)?;
         let group = block_in_place(|| Group::start(&network, prepare))?;
         let folder = tempfile::tempdir()?;
@@ -126,11 +126,11 @@ fn faults_under_load(kinds: &[Fault], prepare: impl Fn(&Path) -> Outcome<()>) ->
 }
 
 /// As many of each kind as the environment wants, in an order of their own.
-fn plan(kinds: &[Fault], draws: &mut Draws) -> Outcome<Vec<Fault>> {
-    let count = std::env::var("FAULTS").map_or(Ok(1), |count| count.parse())?;
+pub fn plan<F: Copy>(kinds: &[F], name_of: fn(F) -> &'static str, usual: usize, draws: &mut Draws) -> Outcome<Vec<F>> {
+    let count = std::env::var("FAULTS").map_or(Ok(usual), |count| count.parse())?;
     let only = std::env::var("FAULTS_ONLY").unwrap_or_default();
-    let is_wanted = |fault: &&Fault| only.is_empty() || only.split(',').any(|name| name == fault.name());
-    let mut plan: Vec<Fault> = kinds.iter().filter(is_wanted).flat_map(|fault| vec![*fault; count]).collect();
+    let is_wanted = |fault: &&F| only.is_empty() || only.split(',').any(|name| name == name_of(**fault));
+    let mut plan: Vec<F> = kinds.iter().filter(is_wanted).flat_map(|fault| vec![*fault; count]).collect();
     for last in (1..plan.len()).rev() {
         plan.swap(last, draws.between(0, last));
     }
@@ -215,15 +215,21 @@ impl Scene {
         self.group.is_whole(&self.lookout).await;
         clients.finish().await?;
         self.group.logs_become_equal().await;
-        let path = self.history.finish()?;
-        let lines = BufReader::new(File::open(path)?).lines().collect::<Result<Vec<String>, _>>()?;
-        let lines = || lines.iter().filter_map(|line| Line::parse(line));
-        let verdict = Verdict::of(lines());
-        println!("{}\n{verdict:?}\n\n{}\n\n{}", path.display(), circumstances(), Pauses::of(lines()));
-        verdict.must_be_clean();
-        assert!(verdict.accepted > 0, "nothing was accepted");
+        judge(&self.history)?;
         self.group.stop()
     }
+}
+
+/// Shows the pauses of a history that has ended, in which every promise must have been kept.
+pub fn judge(history: &History) -> Outcome<()> {
+    let path = history.finish()?;
+    let lines = BufReader::new(File::open(path)?).lines().collect::<Result<Vec<String>, _>>()?;
+    let lines = || lines.iter().filter_map(|line| Line::parse(line));
+    let verdict = Verdict::of(lines());
+    println!("{}\n{verdict:?}\n\n{}\n\n{}", path.display(), circumstances(), Pauses::of(lines()));
+    verdict.must_be_clean();
+    assert!(verdict.accepted > 0, "nothing was accepted");
+    Ok(())
 }
 
 /// What a table of times must be read with.

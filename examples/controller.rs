@@ -1,0 +1,128 @@
+//! Three containers, each with a Controller and a broker of one name. The master's is killed, a slave takes over, and the old master comes back as a slave.
+//!
+//! ```text
+//! container 0: NameServer, Controller n0, broker-a
+//! container 1: NameServer, Controller n1, broker-a     the Controllers choose the master; its container gets kill -9
+//! container 2: NameServer, Controller n2, broker-a
+//! ```
+//!
+//! `cargo run --example controller`
+#![allow(clippy::disallowed_methods, reason = "an example writes its own files")]
+
+mod support;
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Instant;
+
+use support::process::{Process, run_container};
+use support::{Outcome, Peer, broker_table, free_port, get, until};
+
+const TOPIC: &str = "Switched";
+
+/// The containers are processes of this example, started again with a file: `mqcontainer -c FILE` does the same.
+fn main() -> Outcome<()> {
+    match std::env::args_os().nth(1) {
+        Some(file) => run_container(Path::new(&file)),
+        None => tokio::runtime::Runtime::new()?.block_on(show()),
+    }
+}
+
+async fn show() -> Outcome<()> {
+    let (folder, peer) = (tempfile::tempdir()?, Peer::new());
+    let nodes = [0, 1, 2].map(|number| Node::new(folder.path(), number));
+    println!("container 0 has this file, the others differ in ports and paths:\n{}", nodes[0].configuration(&nodes));
+    let mut processes = nodes.iter().map(|node| node.start(&nodes)).collect::<Outcome<Vec<Process>>>()?;
+    let roles = ready(&nodes).await?;
+    let old = roles.iter().position(|role| role.contains("is master")).ok_or("no master")?;
+    let namesrv = local(nodes[(old + 1) % 3].namesrv);
+    send(&peer, &namesrv, "1").await;
+    println!("SEND_OK: the whole SyncStateSet has it");
+
+    processes.remove(old).kill()?;
+    let killed = Instant::now();
+    println!("container {old} is killed, with the master and a Controller");
+    send(&peer, &namesrv, "2").await;
+    println!("a slave has taken over: SEND_OK after {} ms", killed.elapsed().as_millis());
+
+    processes.push(nodes[old].start(&nodes)?);
+    let role = ready(&nodes).await?.swap_remove(old);
+    let role = if role.contains("is slave") { "a slave" } else { "the master" };
+    println!(
+        "the old master is back as {role}, and has {:?}",
+        peer.pull_all(&local(nodes[old].broker), TOPIC, 2).await?
+    );
+    processes.into_iter().try_for_each(Process::stop)
+}
+
+/// As a producer does: to the master that the NameServer names, and again if that fails.
+async fn send(peer: &Peer, namesrv: &str, body: &str) {
+    until("a master takes the message", || async {
+        let Some((_, master)) = peer.route(namesrv, "TBW102").await.unwrap_or_default().pop() else { return false };
+        peer.send(&master, TOPIC, body).await.is_ok()
+    })
+    .await;
+}
+
+/// Waits until /readyz of each says 200, and shows what it says of its broker.
+async fn ready(nodes: &[Node]) -> Outcome<Vec<String>> {
+    let page = |node: &Node| get(([127, 0, 0, 1], node.http).into(), "/readyz");
+    for node in nodes {
+        until("the container is ready", || async { page(node).await.is_ok_and(|(status, _)| status == 200) }).await;
+    }
+    let mut lines = Vec::new();
+    for node in nodes {
+        let (_, text) = page(node).await?;
+        let line = text.lines().find(|line| line.contains("broker-a")).unwrap_or_default();
+        println!("container {}: {line}", node.number);
+        lines.push(line.to_owned());
+    }
+    Ok(lines)
+}
+
+fn local(port: u16) -> String {
+    format!("127.0.0.1:{port}")
+}
+
+/// One container, and its ports.
+struct Node {
+    number: usize,
+    folder: PathBuf,
+    admin: u16,
+    http: u16,
+    namesrv: u16,
+    controller: u16,
+    broker: u16,
+}
+
+impl Node {
+    fn new(folder: &Path, number: usize) -> Node {
+        let [admin, http, namesrv, controller, broker] = [(); 5].map(|()| free_port());
+        Node { number, folder: folder.join(number.to_string()), admin, http, namesrv, controller, broker }
+    }
+
+    fn configuration(&self, all: &[Node]) -> String {
+        let list = |entry: fn(&Node) -> String| all.iter().map(entry).collect::<Vec<_>>().join(";");
+        let Node { number, admin, http, namesrv, .. } = self;
+        format!(
+            "[container]\nlistenPort = {admin}\nbindAddress = \"127.0.0.1\"\nnamesrvAddr = \"{names}\"\n\
+             [http]\nlisten = \"127.0.0.1:{http}\"\n\
+             [namesrv]\nlistenPort = {namesrv}\nkvConfigPath = \"{folder}/kvConfig.json\"\n\
+             [controller]\ncontrollerDLegerPeers = \"{peers}\"\ncontrollerDLegerSelfId = \"n{number}\"\n\
+             controllerStorePath = \"{folder}/controller\"\n\
+             {broker}brokerIP1 = \"127.0.0.1\"\nstorePathRootDir = \"{folder}/store\"\nmappedFileSizeCommitLog = \"16MiB\"\n\
+             enableControllerMode = true\ncontrollerAddr = \"{controllers}\"\nallAckInSyncStateSet = true\nslaveReadEnable = true\n",
+            names = list(|node| local(node.namesrv)),
+            peers = list(|node| format!("n{}-{}", node.number, local(node.controller))),
+            controllers = list(|node| local(node.controller)),
+            broker = broker_table("broker-a", self.broker),
+            folder = self.folder.display(),
+        )
+    }
+
+    fn start(&self, all: &[Node]) -> Outcome<Process> {
+        let file = self.folder.with_extension("toml");
+        std::fs::write(&file, self.configuration(all))?;
+        Ok(Process::begin(Command::new(std::env::current_exe()?).arg(file))?.0)
+    }
+}

@@ -1,0 +1,284 @@
+//! Brokers under a Controller, as operators meet them: stops, dead disks, a Controller that is away, and older groups that are converted.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use mqcontainer::broker::{ReplicaRole, ReplicaStatus};
+use mqcontainer::env::Env;
+use mqcontainer::protocol::body::epochs::EpochEntryCache;
+use mqcontainer::protocol::codes::{request, response};
+use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::json;
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::faulty::{Faults, FaultyDisk};
+use crate::support::{Outcome, Peer, Running, broker_table, free_port, member_tables, send_command, until};
+
+const TOPIC: &str = "Switched";
+
+/// With this, whoever waits for a master's lease to end fails the test.
+const NO_TIMEOUT: &str = "controllerHeartBeatTimeoutMills = 600000\n";
+
+fn controller_table(folder: &Path, port: u16) -> String {
+    format!(
+        "[controller]\ncontrollerDLegerPeers = \"n0-127.0.0.1:{port}\"\ncontrollerStorePath = \"{}\"\n",
+        folder.display()
+    )
+}
+
+/// The broker of `g` in folder `g-number`, on a new port.
+fn copy_table(folder: &Path, number: usize, lines: &str) -> String {
+    let store = format!("storePathRootDir = \"{}/g-{number}\"", folder.display());
+    format!("{}brokerId = {number}\n{store}\nslaveReadEnable = true\n{lines}", broker_table("g", free_port()))
+}
+
+fn replica_tables(folder: &Path, controller: u16, count: usize, lines: &str) -> String {
+    let lines = format!(
+        "enableControllerMode = true\ncontrollerAddr = \"127.0.0.1:{controller}\"\nallAckInSyncStateSet = true\n{lines}"
+    );
+    (0..count).map(|number| copy_table(folder, number, &lines)).collect()
+}
+
+/// A Controller and its replicas.
+fn group_tables(folder: &Path, count: usize, lines: &str) -> String {
+    let port = free_port();
+    controller_table(folder, port) + &replica_tables(folder, port, count, lines)
+}
+
+async fn start(folder: TempDir, tables: impl FnOnce(&Path) -> String) -> Outcome<Running> {
+    let tables = tables(folder.path());
+    let running = Running::start_in(folder, &tables, |env| env).await?;
+    ready(&running).await;
+    Ok(running)
+}
+
+async fn ready(running: &Running) {
+    until("all are ready", || async { running.page("/readyz").await.is_ok_and(|(status, _)| status == 200) }).await;
+}
+
+/// A replica: its number in the container, its address, and what it is.
+type Found = (i64, String, ReplicaStatus);
+
+async fn find(running: &Running, is_wanted: impl Fn(&Found) -> bool) -> Found {
+    let found = std::cell::RefCell::new(None);
+    until("there is such a replica", || async {
+        let brokers = running.container.brokers().into_iter();
+        let mut replicas =
+            brokers.filter_map(|broker| Some((broker.identity.id.0, broker.endpoint.clone(), broker.replica()?)));
+        found.replace(replicas.find(&is_wanted));
+        found.borrow().is_some()
+    })
+    .await;
+    found.take().unwrap()
+}
+
+async fn in_role(running: &Running, role: ReplicaRole) -> Found {
+    find(running, |(.., status)| status.role == role).await
+}
+
+/// To whom the NameServer names, until that works.
+async fn send(running: &Running, body: &str) {
+    let peer = Peer::new();
+    until("a master takes the message", || async {
+        let Some((_, master)) = peer.route(&running.namesrv, "TBW102").await.unwrap_or_default().pop() else {
+            return false;
+        };
+        peer.send(&master, TOPIC, body).await.is_ok()
+    })
+    .await;
+}
+
+/// What was sent again after a lost answer may be there twice.
+async fn all_have(running: &Running, bodies: &[&str]) {
+    let peer = Peer::new();
+    for broker in running.container.brokers() {
+        until(&format!("{} has {bodies:?}", broker.title()), || async {
+            let mut found = peer.pull(&broker.endpoint, TOPIC, Default::default()).await.unwrap_or_default();
+            found.dedup();
+            found == bodies
+        })
+        .await;
+    }
+}
+
+fn command(code: i32, fields: &[(&'static str, &str)]) -> Command {
+    let mut command = Command { code, ..Command::default() };
+    fields.iter().for_each(|(name, value)| command.ext.set_text(name, value));
+    command
+}
+
+/// `mqadmin electMaster`, unless that one is master.
+async fn elect(running: &Running, number: i64) -> Outcome<Found> {
+    ready(running).await;
+    let (.., status) = find(running, |found| found.0 == number && found.2.controller.is_some()).await;
+    let id = status.id.unwrap().to_string();
+    let fields =
+        [("clusterName", "DefaultCluster"), ("brokerName", "g"), ("brokerId", &id), ("designateElect", "true")];
+    Peer::new().ask(&status.controller.unwrap(), command(request::CONTROLLER_ELECT_MASTER, &fields)).await?;
+    Ok(find(running, |(found, _, status)| *found == number && status.role == ReplicaRole::Master).await)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_that_is_stopped_hands_over_with_topics_groups_offsets_and_what_is_due() -> Outcome<()> {
+    let running =
+        start(tempfile::tempdir()?, |folder| group_tables(folder, 3, NO_TIMEOUT) + "asyncLearner = true\n").await?;
+    let (peer, (old, address, before)) = (Peer::new(), in_role(&running, ReplicaRole::Master).await);
+    assert_eq!(before.sync_state_set.len(), 2, "the learner stays out");
+    send(&running, "before").await;
+    let group = br#"{"groupName":"readers","retryMaxTimes":7}"#.to_vec().into();
+    peer.call(&address, Command { body: group, ..command(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[]) }).await?;
+    let later = [("Level", "DELAY\u{1}1\u{2}"), ("Timer", "TIMER_DELAY_SEC\u{1}2\u{2}")];
+    for (topic, property) in later {
+        peer.call(&address, send_command(topic, Some(property), "later".into())).await?;
+    }
+    let place = [("consumerGroup", "readers"), ("topic", TOPIC), ("queueId", "0"), ("commitOffset", "1")];
+    peer.call(&address, command(request::UPDATE_CONSUMER_OFFSET, &place)).await?;
+
+    assert_eq!(peer.remove_broker_id(&running.admin, "g", old).await?.code, response::SUCCESS);
+    let (new, address, after) = in_role(&running, ReplicaRole::Master).await;
+    assert_eq!((new, after.epoch.0), (1 - old, before.epoch.0 + 1));
+    assert_eq!(
+        peer.call(&address, command(request::QUERY_CONSUMER_OFFSET, &place)).await?.ext.get("offset"),
+        Some("1")
+    );
+    let group = peer.call(&address, command(request::GET_SUBSCRIPTIONGROUP_CONFIG, &[("group", "readers")])).await?;
+    assert_eq!(serde_json::from_slice::<Value>(&group.body.to_bytes())?["retryMaxTimes"], 7);
+    for (topic, _) in later {
+        assert_eq!(peer.pull_all(&address, topic, 1).await?[0], "later");
+    }
+    send(&running, "after").await;
+    all_have(&running, &["before", "after"]).await;
+    running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn elections_without_a_write_keep_their_epochs_and_the_pages_show_them() -> Outcome<()> {
+    let running = start(tempfile::tempdir()?, |folder| group_tables(folder, 2, NO_TIMEOUT)).await?;
+    let (first, ..) = in_role(&running, ReplicaRole::Master).await;
+    elect(&running, 1 - first).await?;
+    let (_, address, status) = elect(&running, first).await?;
+    ready(&running).await;
+    let answer = Peer::new().call(&address, command(request::GET_BROKER_EPOCH_CACHE, &[])).await?;
+    let epochs = json::from_java::<EpochEntryCache>(&answer.body.to_bytes())?.epoch_list;
+    assert_eq!(epochs.iter().map(|entry| entry.epoch).collect::<Vec<_>>(), [1, 2, 3]);
+
+    let (id, leader) = (status.id.unwrap(), status.controller.unwrap());
+    let line = format!("replica {id} is master in epoch 3, SyncStateSet [1, 2], Controller {leader}");
+    until(&line, || async { running.page("/readyz").await.is_ok_and(|(_, page)| page.contains(&line)) }).await;
+    let page: Value = serde_json::from_str(&running.page("/brokers").await?.1)?;
+    let shown = &page["brokers"][usize::try_from(first)?]["controller"];
+    assert_eq!((&shown["role"], &shown["epoch"], &shown["master"]), (&"master".into(), &3.into(), &id.0.into()));
+    let (_, metrics) = running.page("/metrics").await?;
+    assert!(
+        metrics.lines().any(|line| line.starts_with("mqcontainer_master_epoch{") && line.ends_with(" 3")),
+        "{metrics}"
+    );
+    let identity = std::fs::read_to_string(running.file(&format!("g-{first}/brokerIdentity")))?;
+    assert_eq!(identity, format!("DefaultCluster#g#{id}"));
+    running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_whose_disk_fails_or_hangs_is_replaced() -> Outcome<()> {
+    let fails: fn(&Faults, bool) = |faults, on| faults.writes_fail.store(on, Ordering::SeqCst);
+    for (harm, timeout) in [(fails, NO_TIMEOUT), (Faults::set_stuck, "controllerHeartBeatTimeoutMills = 3000\n")] {
+        let (folder, faults) = (tempfile::tempdir()?, Arc::new(Faults::default()));
+        let disk = FaultyDisk { folder: folder.path().join("g-0"), faults: Arc::clone(&faults) };
+        let tables = group_tables(folder.path(), 2, timeout);
+        let running = Running::start_in(folder, &tables, |env| Env { disk: Arc::new(disk), ..env }).await?;
+        let (_, address, _) = elect(&running, 0).await?;
+        send(&running, "before").await;
+        find(&running, |(number, _, status)| *number == 0 && status.sync_state_set.len() == 2).await;
+
+        harm(&faults, true);
+        let doomed = tokio::spawn(async move { Peer::new().send(&address, "Other", "lost").await.is_ok() });
+        find(&running, |(number, _, status)| *number == 1 && status.role == ReplicaRole::Master).await;
+        harm(&faults, false);
+        assert!(!doomed.await?, "the old master acknowledges what the new one has not");
+        send(&running, "after").await;
+        all_have(&running, &["before", "after"]).await;
+        running.stop().await;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_outlives_its_controller_until_it_loses_its_slave_too() -> Outcome<()> {
+    let (port, peer, lease) = (free_port(), Peer::new(), std::time::Duration::from_secs(3));
+    let controller = start(tempfile::tempdir()?, |folder| controller_table(folder, port)).await?;
+    let timeout = format!("controllerHeartBeatTimeoutMills = {}\n", lease.as_millis());
+    let running = start(tempfile::tempdir()?, |folder| replica_tables(folder, port, 2, &timeout)).await?;
+    let folder = controller.stop().await;
+    tokio::time::sleep(lease).await;
+    send(&running, "without a Controller").await;
+
+    peer.remove_broker_id(&running.admin, "g", in_role(&running, ReplicaRole::Slave).await.0).await?;
+    let (_, address, _) = in_role(&running, ReplicaRole::Fenced).await;
+    let refusal = peer.ask(&address, send_command(TOPIC, None, "refused".into())).await?;
+    assert_eq!((refusal.code, running.page("/readyz").await?.0), (response::SERVICE_NOT_AVAILABLE, 503));
+
+    let controller = start(folder, |folder| controller_table(folder, port)).await?;
+    send(&running, "alone").await;
+    // One that has lost its store learns the group anew.
+    controller.stop().await;
+    let (.., before) = in_role(&running, ReplicaRole::Master).await;
+    let controller = start(tempfile::tempdir()?, |folder| controller_table(folder, port)).await?;
+    find(&running, |(.., status)| status.id == before.id && status.epoch > before.epoch).await;
+    send(&running, "anew").await;
+    all_have(&running, &["without a Controller", "alone", "anew"]).await;
+    running.stop().await;
+    controller.stop().await;
+    Ok(())
+}
+
+/// The group of these tables comes under a Controller with one more, empty replica, changes its master, and becomes again what it was.
+async fn convert(tables: impl Fn(&Path) -> String, count: usize, keeps_epochs: bool) -> Outcome<()> {
+    let running = start(tempfile::tempdir()?, &tables).await?;
+    send(&running, "before").await;
+    all_have(&running, &["before"]).await;
+    let folder = running.stop().await;
+    let stores: Vec<_> = (0..count).map(|number| folder.path().join(format!("g-{number}"))).collect();
+    for store in stores.iter().filter(|_| !keeps_epochs) {
+        std::fs::remove_file(store.join("epochFileCheckpoint"))?;
+        let _never_written = std::fs::remove_file(store.join("epochFileCheckpoint.bak"));
+    }
+
+    let (port, lines) = (free_port(), NO_TIMEOUT);
+    let controller = start(tempfile::tempdir()?, |folder| controller_table(folder, port)).await?;
+    let running = start(folder, |folder| replica_tables(folder, port, count, lines)).await?;
+    let empty = start(tempfile::tempdir()?, |folder| replica_tables(folder, port, 1, lines)).await?;
+    all_have(&empty, &["before"]).await;
+    empty.stop().await;
+    elect(&running, in_role(&running, ReplicaRole::Slave).await.0).await?;
+    send(&running, "controlled").await;
+    all_have(&running, &["before", "controlled"]).await;
+    controller.stop().await;
+
+    let running = start(running.stop().await, &tables).await?;
+    send(&running, "back").await;
+    all_have(&running, &["before", "controlled", "back"]).await;
+    assert!(!stores.iter().any(|store| store.join("set-aside").exists()), "a log was given up and copied anew");
+    running.stop().await;
+    Ok(())
+}
+
+fn pair_tables(folder: &Path) -> String {
+    copy_table(folder, 0, "") + &copy_table(folder, 1, "brokerRole = \"SLAVE\"\n")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_and_its_slave_are_converted_in_place_and_back() -> Outcome<()> {
+    // Java's masters and slaves have no epochs.
+    tokio::try_join!(convert(pair_tables, 2, true), convert(pair_tables, 2, false)).map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dledger_group_is_converted_in_place_and_back() -> Outcome<()> {
+    let ports = [(); 3].map(|()| free_port());
+    convert(|folder| "slaveReadEnable = true\n".to_owned() + &member_tables("g", &ports, folder).concat(), 3, true)
+        .await
+}

@@ -1,0 +1,72 @@
+//! Ranges of seeds, and planted bugs.
+
+use super::{Bug, Coverage, run};
+
+/// Seeds of an ordinary run.
+const SEEDS: u64 = 30;
+
+/// Each bug with the violation that it must lead to, within so many seeds.
+const BUG_SEEDS: u64 = 200;
+const BUGS: [(Bug, &str); 7] = [
+    (Bug::HideDoubt, "lacks the message"),
+    (Bug::NoLease, "two masters take messages"),
+    (Bug::ShrinkUnagreed, "lacks the message"),
+    (Bug::ClosedIsDead, "two masters take messages"),
+    (Bug::ControllerForgets, "two "),
+    (Bug::ReportBeforeFlush, "has lost the message"),
+    (Bug::SkipCut, "not whole"),
+];
+
+/// What so many seeds must have met.
+const COVERING_SEEDS: u64 = 500;
+const COVERED: [&str; 10] = [
+    "crashes within a cut",
+    "ends known for certain",
+    "lives ended by their disk",
+    "logs cut back",
+    "masters elected in doubt",
+    "masters fenced",
+    "masters named by an operator",
+    "messages acknowledged without a Controller",
+    "starts without acknowledged bytes",
+    "stops in order",
+];
+
+fn number(name: &str) -> Option<u64> {
+    std::env::var(name).ok()?.parse().ok()
+}
+
+fn check(seed: u64, bug: Option<Bug>) -> Result<Coverage, String> {
+    std::panic::catch_unwind(|| run(seed, bug, number("SIM_SEED").is_some())).map_err(|panic| {
+        let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
+        format!("seed {seed}: {}", text.unwrap_or("a panic"))
+    })
+}
+
+#[test]
+fn controlled_planted_bugs_are_caught() {
+    for (bug, expected) in BUGS {
+        let caught =
+            (0..BUG_SEEDS).filter_map(|seed| check(seed, Some(bug)).err()).find(|found| found.contains(expected));
+        println!("{bug:?}: {}", caught.unwrap_or_else(|| panic!("{bug:?} is not caught within {BUG_SEEDS} seeds")));
+    }
+}
+
+#[test]
+fn controlled_seeds() {
+    let range = (number("SIM_FROM").unwrap_or(0), number("SIM_SEEDS").unwrap_or(SEEDS));
+    let (from, count) = number("SIM_SEED").map_or(range, |seed| (seed, 1));
+    let (mut all, mut failed) = (Coverage::new(), Vec::new());
+    for seed in from..from + count {
+        match check(seed, None) {
+            Ok(coverage) => coverage.into_iter().for_each(|(what, times)| *all.entry(what).or_default() += times),
+            Err(violation) => failed.push(violation),
+        }
+    }
+    println!("{count} seeds, {} failed: {all:#?}", failed.len());
+    assert!(failed.is_empty(), "{failed:#?}; SIM_SEED=n tells the story of one");
+    assert!(
+        count < COVERING_SEEDS || COVERED.iter().all(|what| all.contains_key(what)),
+        "not all of {COVERED:?} was met"
+    );
+}
