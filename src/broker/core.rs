@@ -358,7 +358,7 @@ impl Core {
             self.schedule.delays.next_deadline().filter(|_| self.delivers()),
             self.schedule.timers.next_deadline(),
             self.join_deadline(),
-            self.transactions.next_deadline(),
+            self.transactions.next_deadline(&self.turn),
             self.lite.next_deadline(),
             self.replica().and_then(|replica| replica.next_deadline(self.turn.view.log_range().1)),
             self.early_deadline(),

@@ -54,12 +54,6 @@ pub enum Error {
         /// Why not.
         why: &'static str,
     },
-    /// A consumer names a message that its lite topic has never had.
-    #[error("the lite topic has no message {offset}")]
-    LiteMessageUnknown {
-        /// Its number.
-        offset: crate::protocol::ids::QueueOffset,
-    },
     /// A topic name that breaks the rules.
     #[error("{reason}")]
     TopicIllegal {
@@ -413,7 +407,6 @@ impl Error {
             | Error::ConfigForbidden { .. } => response::NO_PERMISSION,
             Error::LiteTopicsFull { .. } => response::LMQ_QUOTA_EXCEEDED,
             Error::LiteSubscriptionsFull { .. } => response::LITE_SUBSCRIPTION_QUOTA_EXCEEDED,
-            Error::LiteMessageUnknown { .. } => response::NO_MESSAGE,
             Error::TransactionClosed { .. } | Error::LiteSubscriptionIllegal { .. } => response::ILLEGAL_OPERATION,
             Error::TopicNotExist { .. } => response::TOPIC_NOT_EXIST,
             Error::GroupNotExist { .. } => response::SUBSCRIPTION_GROUP_NOT_EXIST,

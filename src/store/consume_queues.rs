@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use hashbrown::HashMap;
@@ -80,6 +80,8 @@ pub(super) struct Queues {
     doomed: Mutex<BTreeSet<String>>,
     /// Which of their ends are on disk as another broker has told them.
     pub(super) told: Told,
+    /// Names in the table that are those of lite topics.
+    pub(super) lite_count: AtomicUsize,
 }
 
 impl Queues {
@@ -87,7 +89,19 @@ impl Queues {
         let file_units = i64::try_from(file_bytes / UNIT_BYTES as u64).unwrap_or(i64::MAX).max(1);
         let serial = AtomicU64::new(0);
         let (table, dirty, long, doomed) = (RwLock::default(), Mutex::default(), Mutex::default(), Mutex::default());
-        Queues { files, dir, file_units, serial, table, dirty, long, slabs: Slabs::default(), doomed, told }
+        Queues {
+            files,
+            dir,
+            file_units,
+            serial,
+            table,
+            dirty,
+            long,
+            slabs: Slabs::default(),
+            doomed,
+            told,
+            lite_count: AtomicUsize::new(0),
+        }
     }
 
     pub(super) fn get(&self, topic: &str, queue: QueueId) -> Option<Arc<Queue>> {
@@ -116,6 +130,9 @@ impl Queues {
             return Arc::clone(found);
         }
         let made = Arc::new(Queue::new(name, queue, self.serial.fetch_add(1, Ordering::Relaxed)));
+        if queues.is_empty() {
+            self.count_new(topic);
+        }
         queues.add(&made);
         made
     }
@@ -125,6 +142,7 @@ impl Queues {
         self.doomed.lock().unwrap_or_else(PoisonError::into_inner).insert(topic.to_owned());
         let removed = self.table.write().unwrap_or_else(PoisonError::into_inner).remove(topic);
         self.told.is_out_of_date();
+        self.lite_count.fetch_sub(usize::from(removed.is_some() && lite::split(topic).is_some()), Ordering::Relaxed);
         let below = if lite::split(topic).is_none() { self.lite(Some(topic)) } else { Vec::new() };
         removed
             .iter()
@@ -132,6 +150,11 @@ impl Queues {
             .cloned()
             .chain(below.iter().flat_map(|name| self.remove(name)))
             .collect()
+    }
+
+    /// A name comes into the table.
+    pub(super) fn count_new(&self, topic: &str) {
+        self.lite_count.fetch_add(usize::from(lite::split(topic).is_some()), Ordering::Relaxed);
     }
 
     /// Names of the queues of the lite topics of one topic or of all, sorted. They go with their topic.
@@ -221,6 +244,7 @@ impl Queues {
         self.dirty.lock().unwrap_or_else(PoisonError::into_inner).clear();
         self.long.lock().unwrap_or_else(PoisonError::into_inner).clear();
         self.table.write().unwrap_or_else(PoisonError::into_inner).clear();
+        self.lite_count.store(0, Ordering::Relaxed);
     }
 
     /// All queues, by topic and id.

@@ -3,7 +3,8 @@
 //! Two properties of its record name the second queue and its number there, so recovery and followers make the same queue of the log. They
 //! count only under the parent topic: a copy that waits for its time or its commit is numbered when it arrives there.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::append::{Append, NewMessage};
 use super::consume_queue::Queue;
@@ -18,7 +19,7 @@ use crate::protocol::record::RecordView;
 /// The only queue of a lite topic.
 pub const LITE_QUEUE: QueueId = QueueId(0);
 
-/// With so many topics of all kinds no further lite queue is made, whatever a client has written into its properties.
+/// With so many lite topics no further one is made, whatever a client has written into its properties.
 const TOPICS_MAX: usize = 2_000_000;
 /// A greater number is damaged, and would have no place in a file.
 const NUMBER_MAX: i64 = 1 << 48;
@@ -74,7 +75,7 @@ pub(super) fn queue(shared: &Shared, name: &str) -> Arc<Queue> {
 }
 
 fn topics(shared: &Shared) -> usize {
-    shared.queues.table.read().unwrap_or_else(PoisonError::into_inner).len()
+    shared.queues.lite_count.load(Ordering::Relaxed)
 }
 
 impl View {
@@ -87,10 +88,7 @@ impl View {
     /// Whether there are fewer such queues than `limit`, or this one is among them.
     #[must_use]
     pub fn has_room_for_lite(&self, queue: &str, limit: usize) -> bool {
-        let table = self.shared.queues.table.read().unwrap_or_else(PoisonError::into_inner);
-        table.len() < limit
-            || table.contains_key(queue)
-            || table.keys().filter_map(|name| lite::split(name)).count() < limit
+        topics(&self.shared) < limit || self.shared.queues.get(queue, LITE_QUEUE).is_some()
     }
 
     /// Where such a queue ends with the messages that are written and cannot be read yet.

@@ -112,6 +112,7 @@ impl Queues {
             shortened.extend(is_shortened.then_some(queue));
         }
         if !queues.is_empty() {
+            self.count_new(&name);
             self.table.write().unwrap_or_else(PoisonError::into_inner).insert(name, queues);
         }
         Ok(shortened)

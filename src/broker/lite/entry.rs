@@ -16,9 +16,9 @@ use crate::protocol::body::lite::LiteSubscriptions;
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::headers::lite::PopLiteRequest;
-use crate::protocol::headers::pop::{AckRequest, ChangeInvisibleRequest, ChangeInvisibleResponse};
+use crate::protocol::headers::pop::{AckRequest, ChangeInvisibleRequest, ChangeInvisibleResponse, ExactHandle};
 use crate::protocol::ids::QueueOffset;
-use crate::protocol::pop::{BATCH_MAX, ORDERED_REVIVE_QUEUE};
+use crate::protocol::pop::{BATCH_MAX, Handle, ORDERED_REVIVE_QUEUE};
 use crate::protocol::sys_flag::perm;
 use crate::remoting::ConnectionId;
 use crate::store::{Arrival, LITE_QUEUE};
@@ -63,9 +63,7 @@ pub(in crate::broker) fn request(
             Ok(Outcome::Later)
         }
         request::ACK_MESSAGE => Ok(lite.acknowledge(parts, &AckRequest::decode(&command.ext)?)?.into()),
-        request::CHANGE_MESSAGE_INVISIBLETIME => {
-            Ok(lite.postpone(parts, &ChangeInvisibleRequest::decode(&command.ext)?)?.into())
-        }
+        request::CHANGE_MESSAGE_INVISIBLETIME => Ok(lite.postpone(parts, command)?.into()),
         _ => {
             let wishes: LiteSubscriptions = lookup::body(command)?;
             wishes.subscription_set.iter().try_for_each(|wish| lite.subscribe(parts, connection, wish))?;
@@ -120,7 +118,7 @@ fn holder(
     let group = Arc::clone(Group::bound_to(parts.catalogue, group, topic)?.name);
     let topic = settings::queue(topic, name.unwrap_or_default())?;
     if offset >= parts.turn.view.queue_range(&topic, LITE_QUEUE).max {
-        return Err(Error::LiteMessageUnknown { offset });
+        return Err(Error::NoMessage { reason: format!("the lite topic has no message {offset}") });
     }
     Ok(TopicGroup { topic, group })
 }
@@ -136,15 +134,22 @@ impl Lite {
         Ok(ok())
     }
 
-    fn postpone(&mut self, parts: &mut Parts<'_>, header: &ChangeInvisibleRequest<'_>) -> Result<Command, Error> {
+    fn postpone(&mut self, parts: &mut Parts<'_>, command: &Command) -> Result<Command, Error> {
+        let header = ChangeInvisibleRequest::decode(&command.ext)?;
         let pair = holder(parts, header.consumer_group, (header.topic, header.lite_topic), header.offset)?;
+        let held = self.leases.get(&pair).and_then(|lease| lease.held.iter().find(|held| held.offset == header.offset));
+        let is_newest = held
+            .is_some_and(|held| Handle::parse(header.extra_info).is_ok_and(|handle| handle.pop_time == held.popped));
+        if ExactHandle::decode(&command.ext)?.exact_handle && !is_newest {
+            return Err(Error::NoMessage { reason: "the message was acknowledged, or has a newer handle".to_owned() });
+        }
         let now = parts.turn.time;
         let visible = now.steady.plus(header.invisible_time);
         self.change_lease(parts, &pair, None, |lease| {
-            match lease.held.iter_mut().find(|held| held.offset == header.offset) {
-                Some(_) if header.suspend => lease.suspend(visible),
-                Some(held) => held.visible = visible,
-                None => {}
+            let Some(held) = lease.held.iter_mut().find(|held| held.offset == header.offset) else { return };
+            (held.visible, held.popped) = (visible, now.wall);
+            if header.suspend {
+                lease.suspend(visible);
             }
         });
         let mut answer = ok();

@@ -3,7 +3,7 @@
 use crate::broker::action::RequestId;
 use crate::broker::consumption::offsets::TopicGroup;
 use crate::ordered::OrderedMap;
-use crate::protocol::ids::{Moment, QueueOffset};
+use crate::protocol::ids::{Millis, Moment, QueueOffset};
 
 /// One message that is out.
 #[derive(Clone, Copy, Debug)]
@@ -12,6 +12,8 @@ pub(super) struct Held {
     /// How often it was handed out, without the times that do not count.
     pub(super) deliveries: u32,
     pub(super) visible: Moment,
+    /// The time in its newest handle.
+    pub(super) popped: Millis,
 }
 
 /// Messages that were handed out together.

@@ -22,6 +22,8 @@ mod popping;
 mod settings;
 mod subscribing;
 mod subscriptions;
+#[cfg(test)]
+mod tests;
 
 use super::action::{Action, RequestId};
 use super::catalogue::Catalogue;
@@ -46,8 +48,11 @@ pub struct Lite {
 }
 
 impl Lite {
-    /// When a poll or a lease is over.
+    /// When a poll or a lease is over; at once after a hint that came late in a turn.
     pub(super) fn next_deadline(&self) -> Option<Moment> {
+        if !self.subscriptions.roused.is_empty() {
+            return Some(Moment(0));
+        }
         self.polls.next_deadline().into_iter().chain(self.leases.next_deadline()).min()
     }
 }

@@ -177,7 +177,12 @@ impl Lite {
             let before = self.leases.remove(&pair).map(|lease| lease.held).unwrap_or_default();
             let hold = |offset| {
                 let earlier = before.iter().find(|held| held.offset == offset).map_or(0, |held| held.deliveries);
-                Held { offset, deliveries: earlier.saturating_add(1), visible: now.plus(poll.invisible_millis) }
+                Held {
+                    offset,
+                    deliveries: earlier.saturating_add(1),
+                    visible: now.plus(poll.invisible_millis),
+                    popped: parts.turn.time.wall,
+                }
             };
             let held: Vec<Held> = (from.0..end.0).take(room).map(QueueOffset).map(hold).collect();
             let (count, end) = (held.len(), held.last().map_or(from, |last| last.offset + 1));
@@ -210,7 +215,8 @@ impl Lite {
         for ((pair, ..), run) in queues.iter().zip(runs) {
             self.change_lease(parts, pair, Some(poll.to), |lease| {
                 lease.end = lease.end.min(run.next);
-                lease.held.retain(|held| {
+                lease.held.retain_mut(|held| {
+                    held.popped = now.wall;
                     let entry = run.entries.iter().find(|entry| entry.offset == held.offset);
                     let Some(record) = entry.and_then(|entry| entry.record.as_ref()) else { return false };
                     body.extend_from_slice(record);

@@ -126,7 +126,7 @@ pub(in crate::broker) fn upkeep(core: &mut Core, actions: &mut Vec<Action>) {
     if !transactions.wants_checkpoint(turn.time.steady) {
         return;
     }
-    let safe = safe_end(core);
+    let safe = core.safe_end();
     let Core { transactions, consumption, turn, .. } = core;
     if let Some(Positions { halves, operations }) = transactions.checkpoint(turn, safe) {
         for (topic, offset) in [(TRANSACTION_HALF, halves), (TRANSACTION_OP_HALF, operations)] {
@@ -144,15 +144,5 @@ pub(in crate::broker) fn needed_from(core: &Core) -> Option<PhysicalOffset> {
     match view.queue_unit(TRANSACTION_HALF, QueueId(0), oldest, Patience::CachedOnly) {
         Ok(unit) => unit.map(|unit| unit.physical),
         Err(_) => Some(PhysicalOffset(0)),
-    }
-}
-
-/// How far the log is on disk, committed by its group, and held by the slaves that a message waits for.
-fn safe_end(core: &Core) -> PhysicalOffset {
-    let own = core.turn.view.flushed().min(core.turn.view.dispatched());
-    match core.goal(true).map(|goal| goal.replicas) {
-        Ok(0) => own,
-        Ok(replicas) => own.min(core.leadership.log.progress.held_by(replicas).unwrap_or_default()),
-        Err(_) => PhysicalOffset(0),
     }
 }

@@ -258,12 +258,12 @@ impl Transactions {
 
     /// When [`Transactions::upkeep`] has something to do.
     #[must_use]
-    pub fn next_deadline(&self) -> Option<Moment> {
+    pub fn next_deadline(&self, turn: &Turn) -> Option<Moment> {
         if let Some(replay) = &self.replay {
-            return replay.next_deadline();
+            return replay.next_deadline(turn);
         }
         let round = self.rounds.next_deadline().filter(|_| !self.table.is_empty());
-        round.into_iter().chain(self.checkpoints.next_deadline()).min()
+        [round, self.rounds.checks_deadline(turn), self.checkpoints.next_deadline()].into_iter().flatten().min()
     }
 
     /// What has become of transactions, by topic; without a name, of all topics that have no counts of their own.

@@ -76,8 +76,8 @@ impl Replay {
         Replay { end, ..Replay::default() }
     }
 
-    pub(super) fn next_deadline(&self) -> Option<Moment> {
-        self.due
+    pub(super) fn next_deadline(&self, turn: &Turn) -> Option<Moment> {
+        self.due.or_else(|| (self.next.is_none() && self.end <= turn.view.dispatched()).then_some(turn.time.steady))
     }
 }
 
@@ -93,12 +93,13 @@ impl Transactions {
             let [halves, operations] =
                 [TRANSACTION_HALF, TRANSACTION_OP_HALF].map(|topic| turn.view.queue_range(topic, QUEUE));
             let saved = saved();
+            // Offsets of a longer log may have passed half messages whose ends are not in this one.
+            let is_ahead = saved.halves > halves.max || saved.operations > operations.max;
+            let trusted = if is_ahead { Positions::default() } else { saved };
             // Those in the table have come since the duty began.
             let inherited = self.table.after(None).next().map_or(halves.max, |half| half.offset.min(halves.max));
-            let from = Positions {
-                halves: saved.halves.max(halves.min).min(inherited),
-                operations: saved.operations.min(operations.max),
-            };
+            let from =
+                Positions { halves: trusted.halves.max(halves.min).min(inherited), operations: trusted.operations };
             self.checkpoints.begin(from, saved);
             if from.halves == inherited {
                 self.replay = None;

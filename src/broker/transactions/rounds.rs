@@ -55,6 +55,14 @@ impl Rounds {
         (self.awaited == 0 && self.checks.is_empty()).then(|| self.running.map_or(self.next, |round| round.next_step))
     }
 
+    /// A copy may become readable late in a turn, and a leader that is not sure of itself holds its questions back.
+    pub(super) fn checks_deadline(&self, turn: &Turn) -> Option<Moment> {
+        self.checks
+            .front()
+            .filter(|(_, stored)| stored.end <= turn.view.dispatched())
+            .map(|_| turn.time.steady.plus(STEP_MILLIS))
+    }
+
     pub(super) fn ask_when_shown(&mut self, copy: NewMessage, appended: &Appended) {
         self.checks.push_back((copy, appended.clone()));
     }

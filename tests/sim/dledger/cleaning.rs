@@ -16,7 +16,6 @@ impl World {
         let all = self.chance.percent(60);
         let younger = usize::try_from(self.chance.below(YOUNGER)).unwrap();
         let waiting = self.delays.oldest(self.now).unwrap_or(PhysicalOffset(i64::MAX));
-        let waiting = self.transactions.oldest().map_or(waiting, |half| half.min(waiting));
         for member in (0..self.nodes.len()).filter(|other| all || *other == member) {
             let node = &mut self.nodes[member];
             let Some(living) = &mut node.life else { continue };

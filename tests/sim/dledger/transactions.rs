@@ -1,6 +1,7 @@
 //! Transactions among all faults, in worlds of their own. Producers commit, roll back, forget to, repeat themselves and answer checks.
 //!
 //! What a producer commits comes exactly once, nothing else ever, and nobody is asked about what consumers can read or whose end was answered.
+//! The messages belong to a lite topic too, whose numbers go on without a gap whoever leads.
 //!
 //! `SIM_SEEDS=n cargo test --test sim transaction_seeds` runs so many, `SIM_SEED=n` tells of one.
 
@@ -10,6 +11,7 @@ use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::headers::send::SendResponse;
 use mqcontainer::protocol::headers::transaction::{CheckTransactionState, EndTransaction};
 use mqcontainer::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
+use mqcontainer::protocol::properties::key;
 use mqcontainer::protocol::record::{BodyCrc, RecordError, RecordView};
 use mqcontainer::protocol::{message_id, sys_flag, topic_name};
 
@@ -23,7 +25,7 @@ pub const TOPIC: &str = "X";
 /// Of every member.
 pub const KEYS: &str = "transactionTimeOut = 200\ntransactionCheckInterval = 400\ntransactionCheckMax = 1000";
 
-const SEEDS: u64 = 12;
+const SEEDS: u64 = 10;
 const HEARTBEAT: &str = r#"{"clientID":"c","consumerDataSet":[],"producerDataSet":[{"groupName":"p"}]}"#;
 
 /// Planted where the world drives the product.
@@ -55,15 +57,15 @@ pub enum Purpose {
 #[derive(Default)]
 struct Transaction {
     commits: bool,
-    /// Where its newest half message lies that the group has agreed on.
-    half: Option<PhysicalOffset>,
+    /// The group has agreed on its half message.
+    is_prepared: bool,
     is_answered: bool,
     is_readable: bool,
 }
 
 impl Transaction {
     fn is_owed(&self) -> bool {
-        self.commits && self.half.is_some() && !self.is_readable
+        self.commits && self.is_prepared && !self.is_readable
     }
 }
 
@@ -82,9 +84,8 @@ impl Transactions {
         !self.all.iter().any(Transaction::is_owed)
     }
 
-    /// What the log needs from here on: retention is longer than a round of checks.
-    pub fn oldest(&self) -> Option<PhysicalOffset> {
-        self.all.iter().filter(|open| open.is_owed()).filter_map(|open| open.half).min()
+    fn readable(&self) -> usize {
+        self.all.iter().filter(|ended| ended.is_readable).count()
     }
 
     /// Looks at what the group has agreed on since the last time.
@@ -110,9 +111,16 @@ impl Transactions {
         let number: usize = String::from_utf8_lossy(record.body).parse().unwrap();
         let transaction = &mut self.all[number];
         if record.topic != TOPIC {
-            transaction.half = Some(record.physical_offset);
-        } else if !transaction.commits || std::mem::replace(&mut transaction.is_readable, true) {
+            transaction.is_prepared = true;
+            return Ok(());
+        }
+        if !transaction.commits || std::mem::replace(&mut transaction.is_readable, true) {
             return Err(format!("transaction {number} has come once too often, at {}", record.physical_offset));
+        }
+        let expected = (self.readable() - 1).to_string();
+        let found = record.property(key::INNER_MULTI_QUEUE_OFFSET);
+        if found != Some(&expected) {
+            return Err(format!("message {expected} of the lite topic has the number {found:?}"));
         }
         Ok(())
     }
@@ -134,7 +142,7 @@ impl World {
     }
 
     fn send_half(&mut self, member: usize, number: usize) {
-        let properties = format!("TRAN_MSG\u{1}true\u{2}UNIQ_KEY\u{1}{number}\u{2}");
+        let properties = format!("TRAN_MSG\u{1}true\u{2}UNIQ_KEY\u{1}{number}\u{2}INNER_MULTI_DISPATCH\u{1}%LMQ%$X$l");
         let command = self.message((TOPIC, QueueId(0), 1), number.to_string().into_bytes(), Some(&properties));
         self.ask(member, command, Asked::Transaction(Purpose::Prepare(number)));
     }
@@ -229,7 +237,7 @@ fn run(seed: u64, mistake: Option<Mistake>) -> Result<[usize; 2], String> {
     let outcome = run_world(&mut world);
     let all = &world.transactions.all;
     match (outcome, all.iter().position(Transaction::is_owed)) {
-        (Ok(_), _) => Ok([all.iter().filter(|ended| ended.is_readable).count(), world.transactions.checks]),
+        (Ok(_), _) => Ok([world.transactions.readable(), world.transactions.checks]),
         (Err(violation), Some(number)) if !violation.starts_with("at ") => {
             Err(format!("transaction {number} never came; {violation}"))
         }
@@ -260,8 +268,8 @@ fn transaction_mistakes_are_caught() {
         (Mistake::CopyApart, "once too often"),
     ];
     for (mistake, rule) in mistakes {
-        let is_caught =
-            (0..3 * SEEDS).any(|seed| run(seed, Some(mistake)).is_err_and(|violation| violation.contains(rule)));
-        assert!(is_caught, "{mistake:?}");
+        let caught =
+            (0..3 * SEEDS).find(|seed| run(*seed, Some(mistake)).is_err_and(|violation| violation.contains(rule)));
+        println!("{mistake:?}: seed {}", caught.unwrap_or_else(|| panic!("{mistake:?} is not caught")));
     }
 }

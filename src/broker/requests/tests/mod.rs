@@ -7,3 +7,4 @@ mod pulling;
 mod replicas;
 mod replies;
 mod sending;
+mod transactions;

@@ -1,0 +1,185 @@
+//! Lite topics against a core on a real store.
+
+use crate::broker::action::{Action, RequestId};
+use crate::broker::testing::{Bench, command, topic_fields};
+use crate::protocol::codes::request;
+use crate::protocol::command::Command;
+use crate::protocol::properties::key;
+use crate::protocol::record::{BodyCrc, records};
+
+/// Topic `t`, whose lite topics live for a minute, and its group `g` with further attributes.
+fn bench(lines: &str, attributes: &str) -> Bench {
+    let mut bench = Bench::with(lines);
+    create_parent(&mut bench);
+    let group = format!(r#"{{"groupName":"g","attributes":{{"+lite.bind.topic":"t"{attributes}}}}}"#);
+    assert_eq!(bench.ask(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], &group).code, 0);
+    bench
+}
+
+fn create_parent(bench: &mut Bench) {
+    let mut fields = topic_fields("t");
+    fields.push(("attributes", "+message.type=LITE,+lite.topic.expiration=1"));
+    assert_eq!(bench.ask(request::UPDATE_AND_CREATE_TOPIC, &fields, "").code, 0);
+}
+
+/// One message to each lite topic that a letter names, with that as its body.
+fn send(bench: &mut Bench, names: &str) -> Vec<i32> {
+    names
+        .chars()
+        .map(|name| bench.produce("t", 1, &name.to_string(), &format!("__LITE_TOPIC\u{1}{name}")).code)
+        .collect()
+}
+
+fn subscribe(bench: &mut Bench, client: &str, action: &str, names: &str, more: &str) -> i32 {
+    let names: Vec<String> = names.chars().map(String::from).collect();
+    let wish = format!(r#""action":"{action}","clientId":"{client}","group":"g","topic":"t","liteTopicSet":{names:?}"#);
+    bench.ask(request::LITE_SUBSCRIPTION_CTL, &[], &format!(r#"{{"subscriptionSet":[{{{wish}{more}}}]}}"#)).code
+}
+
+fn poll(bench: &mut Bench, client: &str, more: &[(&str, &str)]) -> RequestId {
+    let fields =
+        [("clientId", client), ("consumerGroup", "g"), ("topic", "t"), ("maxMsgNum", "32"), ("invisibleTime", "5000")];
+    bench.send(command(request::POP_LITE_MESSAGE, &[&fields, more].concat(), ""))
+}
+
+/// Lite topic and number of each message, and a `+` for each time that it came before; or the code.
+fn shown(answer: &Command) -> String {
+    let Some(counts) = answer.ext.get("orderCountInfo") else { return answer.code.to_string() };
+    let body = answer.body.to_bytes();
+    let messages = records(&body, BodyCrc::Check).map(Result::unwrap).zip(counts.split(';')).map(|(record, count)| {
+        let [name, number] =
+            [key::LITE_TOPIC, key::INNER_MULTI_QUEUE_OFFSET].map(|name| record.property(name).unwrap());
+        format!("{name}{number}{}", "+".repeat(count.parse().unwrap()))
+    });
+    messages.collect::<Vec<_>>().join(" ")
+}
+
+fn pop(bench: &mut Bench, client: &str, more: &[(&str, &str)]) -> String {
+    let id = poll(bench, client, more);
+    shown(&bench.answer(id).unwrap())
+}
+
+/// Acknowledges a message, or with further fields changes its time.
+fn settle(bench: &mut Bench, message: &str, more: &[(&str, &str)]) -> i32 {
+    let (name, offset) = message.split_at(1);
+    let fields = [
+        ("consumerGroup", "g"),
+        ("topic", "t"),
+        ("queueId", "0"),
+        ("extraInfo", "0 1 1 999 0 b 0 0"),
+        ("offset", offset),
+        ("liteTopic", name),
+    ];
+    let code = if more.is_empty() { request::ACK_MESSAGE } else { request::CHANGE_MESSAGE_INVISIBLETIME };
+    bench.ask(code, &[&fields, more].concat(), "").code
+}
+
+const NOTHING: &str = "210";
+
+#[test]
+fn a_client_gets_its_own_lite_topics_in_order() {
+    let bench = &mut bench("", "");
+    send(bench, "abac");
+    subscribe(bench, "one", "COMPLETE_ADD", "ab", "");
+    assert_eq!(pop(bench, "one", &[]), "a0 a1 b0");
+    let waiting = poll(bench, "one", &[("pollTime", "3000")]);
+    send(bench, "ac");
+    assert_eq!((settle(bench, "a1", &[]), settle(bench, "a9", &[]), bench.answer(waiting)), (0, 208, None));
+    settle(bench, "a0", &[]);
+    assert_eq!(shown(&bench.answer(waiting).unwrap()), "a2");
+    subscribe(bench, "one", "COMPLETE_ADD", "c", "");
+    bench.pass(5_000);
+    assert_eq!(pop(bench, "one", &[]), "c0 c1");
+    let waiting = poll(bench, "one", &[("pollTime", "3000")]);
+    bench.pass(3_000);
+    assert_eq!(shown(&bench.answer(waiting).unwrap()), NOTHING);
+}
+
+#[test]
+fn what_is_not_acknowledged_comes_again() {
+    let bench = &mut bench("", "");
+    for client in ["one", "two"] {
+        subscribe(bench, client, "PARTIAL_ADD", "a", "");
+    }
+    send(bench, "aa");
+    assert_eq!(["1", "1", "2"].map(|id| pop(bench, "one", &[("attemptId", id)])), ["a0 a1", "a0 a1", NOTHING]);
+    settle(bench, "a0", &[]);
+    settle(bench, "a1", &[("invisibleTime", "8000")]);
+    assert_eq!(settle(bench, "a1", &[("invisibleTime", "0"), ("exactHandle", "true")]), 208, "not its newest handle");
+    let waiting = poll(bench, "two", &[("pollTime", "20000")]);
+    bench.pass(7_999);
+    assert_eq!(bench.answer(waiting), None);
+    bench.pass(1);
+    assert_eq!(shown(&bench.answer(waiting).unwrap()), "a1+");
+    settle(bench, "a1", &[("invisibleTime", "0"), ("suspend", "true")]);
+    assert_eq!(pop(bench, "one", &[]), "a1+", "a suspension does not count");
+}
+
+#[test]
+fn a_wildcard_group_gets_all_in_turns() {
+    let bench = &mut bench("", r#","+lite.sub.wildcard":"true""#);
+    send(bench, "aab");
+    assert_eq!(["PARTIAL_ADD", "COMPLETE_ADD"].map(|action| subscribe(bench, "one", action, "", "")), [604, 0]);
+    send(bench, "c");
+    for expected in ["a0", "b0", "c0", "a1"] {
+        assert_eq!(pop(bench, "one", &[("maxMsgNum", "1")]), expected);
+        settle(bench, expected, &[]);
+    }
+}
+
+#[test]
+fn in_an_exclusive_group_the_last_client_has_it() {
+    let bench = &mut bench("", r#","+lite.sub.model":"Exclusive""#);
+    send(bench, "aaa");
+    subscribe(bench, "one", "PARTIAL_ADD", "a", "");
+    bench.outside.clear();
+    subscribe(bench, "two", "PARTIAL_ADD", "a", r#","offsetOption":{"type":"TAIL_N","value":2}"#);
+    let [Action::Push { command, .. }] = &bench.outside[..] else { panic!("{:?}", bench.outside) };
+    assert_eq!((command.code, command.ext.get("clientId")), (request::NOTIFY_UNSUBSCRIBE_LITE, Some("one")));
+    assert_eq!(["one", "two"].map(|client| pop(bench, client, &[])), [NOTHING, "a1 a2"]);
+}
+
+#[test]
+fn limits_and_wrong_names_are_refused() {
+    let bench = &mut bench("enableLmqQuota = true\nmaxLmqConsumeQueueNum = 2\nmaxLiteSubscriptionCount = 2", "");
+    assert_eq!(send(bench, "abca/"), [0, 0, 2017, 0, 29]);
+    assert_eq!(["ab", "c", "a", "$"].map(|names| subscribe(bench, "one", "PARTIAL_ADD", names, "")), [0, 2018, 0, 29]);
+    bench.create_group("unbound");
+    let wrong = [("maxMsgNum", "33"), ("consumerGroup", "unbound"), ("consumerGroup", "none"), ("topic", "TBW102")];
+    assert_eq!(wrong.map(|field| pop(bench, "one", &[field])), ["29", "29", "26", "29"]);
+    bench.pass(181_000);
+    assert_eq!(subscribe(bench, "two", "PARTIAL_ADD", "cd", ""), 0, "the silent client has made room");
+}
+
+#[test]
+fn a_message_is_numbered_when_it_arrives_whatever_it_says() {
+    let bench = &mut bench("", "");
+    subscribe(bench, "one", "PARTIAL_ADD", "a", "");
+    for more in ["DELAY\u{1}1", "INNER_MULTI_QUEUE_OFFSET\u{1}7"] {
+        bench.produce("t", 0, "a", &format!("__LITE_TOPIC\u{1}a\u{2}{more}"));
+    }
+    bench.pass(1_000);
+    assert_eq!(pop(bench, "one", &[]), "a0 a1");
+}
+
+#[test]
+fn a_lite_topic_goes_by_age_or_with_its_parent_and_begins_anew() {
+    let bench = &mut bench("minLiteTTl = 0\nliteTtlCheckInterval = 1", "");
+    let left = |bench: &Bench| {
+        (bench.machine.store.view().lite_queues(None).join(" "), bench.machine.core.consumption.offsets.pairs())
+    };
+    subscribe(bench, "one", "PARTIAL_ADD", "a", "");
+    send(bench, "ab");
+    assert_eq!((pop(bench, "one", &[]), settle(bench, "a0", &[])), ("a0".to_owned(), 0));
+    bench.pass(40_000);
+    send(bench, "b");
+    bench.pass(40_000);
+    assert_eq!(left(bench), ("%LMQ%$t$b".to_owned(), 0));
+    send(bench, "a");
+    assert_eq!(pop(bench, "one", &[]), "a0");
+    bench.ask(request::DELETE_TOPIC_IN_BROKER, &[("topic", "t")], "");
+    assert_eq!(left(bench), (String::new(), 0));
+    create_parent(bench);
+    send(bench, "a");
+    assert_eq!(pop(bench, "one", &[]), "a0");
+}
