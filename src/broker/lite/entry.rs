@@ -16,7 +16,9 @@ use crate::protocol::body::lite::LiteSubscriptions;
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::headers::lite::PopLiteRequest;
-use crate::protocol::headers::pop::{AckRequest, ChangeInvisibleRequest, ChangeInvisibleResponse, ExactHandle};
+use crate::protocol::headers::pop::{
+    AckRequest, ChangeInvisibleRequest, ChangeInvisibleResponse, ExactHandle, LeaseTime,
+};
 use crate::protocol::ids::QueueOffset;
 use crate::protocol::pop::{BATCH_MAX, Handle, ORDERED_REVIVE_QUEUE};
 use crate::protocol::sys_flag::perm;
@@ -58,7 +60,9 @@ pub(in crate::broker) fn request(
         request::GET_BROKER_LITE_INFO..=request::TRIGGER_LITE_DISPATCH => lite.inform(parts, to, command),
         _ if !delivers => Err(Error::SlaveNotWritable { broker: parts.turn.identity.name.clone() }),
         request::POP_LITE_MESSAGE => {
-            let (consumer, poll) = check_poll(parts, to, connection, &PopLiteRequest::decode(&command.ext)?)?;
+            let header = PopLiteRequest::decode(&command.ext)?;
+            let invisible_time = LeaseTime::decode(&command.ext)?.lease_time.unwrap_or(header.invisible_time);
+            let (consumer, poll) = check_poll(parts, to, connection, &PopLiteRequest { invisible_time, ..header })?;
             lite.poll(parts, consumer, poll);
             Ok(Outcome::Later)
         }
