@@ -44,27 +44,28 @@ pub(super) enum Safer {
 impl Core {
     /// Answers as soon as what the answer promises is safe.
     pub(super) fn answer(&mut self, to: RequestId, answer: Answer, actions: &mut Vec<Action>) {
-        let Answer { response, after } = answer;
+        let (Answer { response, after }, since) = (answer, self.turn.time.steady);
         match after {
             After::Nothing => actions.push(Action::Reply { to, response }),
             After::Stored { goal, .. } if goal.is_reached_at_once() => {
                 self.answer_when_copied(Change::Message, to, response, actions);
             }
-            After::Stored { goal, end } => self.wait_for_log(goal, end, to, response),
+            After::Stored { goal, end } => self.wait_for_log(goal, end, Stored { to, response, since, is_note: false }),
+            After::Noted { goal, end } => self.wait_for_log(goal, end, Stored { to, response, since, is_note: true }),
             After::Changed(file) => self.answer_when_copied(Change::Table(file), to, response, actions),
         }
     }
 
-    fn wait_for_log(&mut self, goal: Goal, end: PhysicalOffset, to: RequestId, response: Command) {
+    fn wait_for_log(&mut self, goal: Goal, end: PhysicalOffset, waiting: Stored) {
         let held = self.leadership.held_by(goal.replicas);
         let slaves = i64::try_from(self.turn.config.replication.slave_timeout.as_millis()).unwrap_or(i64::MAX);
-        let since = self.turn.time.steady;
+        let since = waiting.since;
         let deadlines = Deadlines {
             flush: since.plus(self.turn.sync_flush_timeout_millis()),
             replicas: since.plus(slaves),
             commit: since.plus(COMMIT_MILLIS),
         };
-        self.answers.waiters.push(goal, end, deadlines, held, Stored { to, response, since });
+        self.answers.waiters.push(goal, end, deadlines, held, waiting);
     }
 
     /// Whoever has waited for that is answered.
@@ -76,7 +77,11 @@ impl Core {
             Safer::Held if waiters.is_empty() => return,
             Safer::Held => waiters.held(|replicas| self.leadership.held_by(replicas)),
         };
-        for Stored { to, response, since } in reached {
+        for Stored { to, response, since, is_note } in reached {
+            if is_note {
+                actions.push(Action::Reply { to, response });
+                continue;
+            }
             self.stats.put_lasted(self.turn.time.steady.since(since));
             self.answer_when_copied(Change::Message, to, response, actions);
         }
@@ -85,9 +90,10 @@ impl Core {
     /// Those whose log place was not safe in time are told so.
     pub(super) fn answer_late(&mut self, actions: &mut Vec<Action>) {
         let steady = self.turn.time.steady;
-        for (late, Stored { to, response, since }) in self.answers.waiters.expired(steady) {
+        for (late, Stored { to, response, since, is_note }) in self.answers.waiters.expired(steady) {
             self.stats.put_lasted(steady.since(since));
             let response = match late {
+                Late::Flush | Late::Replicas if is_note => response,
                 Late::Flush => answers::flush_timed_out(response),
                 Late::Replicas => answers::replicas_timed_out(response),
                 Late::Commit => answers::commit_timed_out(response),

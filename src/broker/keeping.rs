@@ -17,7 +17,7 @@ impl Core {
     /// [`crate::store::View::expiring`] has passed it, and names a later one once the copy is durable.
     pub(super) fn needed_from(&self) -> Option<PhysicalOffset> {
         let needs: &[Option<PhysicalOffset>] =
-            &[self.pops.needed_from(), super::requests::transaction::needed_from(self)];
+            &[super::pop::needed_from(self), super::requests::transaction::needed_from(self)];
         needs.iter().flatten().min().copied()
     }
 }

@@ -265,9 +265,9 @@ impl Machine {
     ) {
         let (busy_after, send_wait) = (self.core.busy_after(), self.core.send_wait());
         let writing = Writing::Messages { appends: batch.len(), busy_after, send_wait };
-        let (results, took) = host.write(writing, || match self.core.turn.view.expiring() {
-            Some(_) if !self.core.turn.view.has_room() => append_when_full(&mut self.store, now, batch, thens),
-            _ => self.store.append(batch, now.wall),
+        let (results, took) = host.write(writing, || match self.core.turn.view.has_room() {
+            false => append_when_full(&mut self.store, now, batch, thens),
+            true => self.store.append(batch, now.wall),
         });
         assert_eq!(results.len(), thens.len(), "one result for each append");
         for (then, result) in thens.drain(..).zip(results) {
@@ -348,7 +348,7 @@ impl Machine {
     }
 }
 
-/// Of a batch for a disk that is too full, what frees an old file is written.
+/// Of a batch for a disk that is too full, what frees an old file or lets consumers go on is written.
 fn append_when_full(
     store: &mut Store,
     now: Now,

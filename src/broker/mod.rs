@@ -16,6 +16,7 @@
 //! consumption/  offsets, pulls that wait for messages     schedule/    what is delivered later
 //! answers/      who waits until a promise is safe         leadership/  who decides the role; logs of the others (role/, raft/, controlled/, replicas.rs)
 //! transactions/ half messages, until their producers decide   lite/        subscribers of lite topics, and what they hold
+//! pop/          joins the leases of consumption/ with topics and the log: polls, acks, messages that come again
 //! ```
 //!
 //! The actor drains its mailbox into one batch: many requests become one write, one sync, one round of replies. Pulls and

@@ -27,6 +27,8 @@ pub struct Stored {
     pub response: Command,
     /// When its message was appended.
     pub since: Moment,
+    /// Of [`After::Noted`].
+    pub is_note: bool,
 }
 
 /// An answer, and what it waits for.
@@ -48,6 +50,14 @@ pub enum After {
         /// How safe they are to be.
         goal: Goal,
         /// Their end.
+        end: PhysicalOffset,
+    },
+    /// What a consumer has got or finished is in the log before `end`. It is a success also when the sync or the slaves are late: the consumer
+    /// could do nothing about that, and would lose an attempt.
+    Noted {
+        /// How safe it is to be.
+        goal: Goal,
+        /// Its end.
         end: PhysicalOffset,
     },
     /// A table has changed.

@@ -122,7 +122,7 @@ impl Tenure {
                 if is_exact || named.visible_at() <= now.wall || !self.end_in_timer(&named, offset, cx) {
                     return Err(over());
                 }
-                self.adopt_cursor(&named.queue, offset, cx);
+                self.adopt_cursor(&named.queue, cx);
                 (named.clone(), Lease { offset, since: named.pop_time, ..Lease::default() }, None)
             }
         };

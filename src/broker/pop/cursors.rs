@@ -111,7 +111,7 @@ impl Tenure {
                 && last < cx.turn.view.queue_range(&queue.pair.topic, queue.id).max
                 && self.leases.cursor(queue).is_none_or(|cursor| cursor.next == first)
             {
-                self.adopt_cursor(queue, first, cx);
+                self.adopt_cursor(queue, cx);
                 self.leases.cursor_mut(queue).next = last + 1;
                 checkpoints.into_iter().for_each(|checkpoint| self.lease(checkpoint));
             }
@@ -119,11 +119,11 @@ impl Tenure {
     }
 
     /// A lease of Java's may be the first that is heard of a group in a queue.
-    pub fn adopt_cursor(&mut self, queue: &GroupQueue, leased: QueueOffset, cx: &Context<'_>) {
+    pub fn adopt_cursor(&mut self, queue: &GroupQueue, cx: &Context<'_>) {
         if self.leases.cursor(queue).is_none() {
             let cursor = self.leases.cursor_mut(queue);
             cursor.committed = cx.consumption.offsets.committed(&queue.pair, queue.id);
-            cursor.next = cursor.committed.unwrap_or(leased).max(QueueOffset(0));
+            cursor.next = cursor.committed.unwrap_or_default().max(QueueOffset(0));
         }
     }
 

@@ -1,5 +1,6 @@
 //! Where the core meets POP: its role decides whether there is a tenure, and its answers wait where all others do.
 
+use super::replay::ReviveLog;
 use super::requests::nothing;
 use super::tenure::{RETRY_MILLIS, Tenure};
 use super::{Context, Early, Pops, Progress, Scanned, What, Written};
@@ -75,7 +76,8 @@ pub fn upkeep(core: &mut Core, actions: &mut Vec<Action>) {
     let (Pops { tenure: Some(tenure), notices, .. }, mut cx) = split(core, actions) else { return };
     tenure.upkeep(notices, progress, &mut cx);
     // An ack that comes twice writes nothing, and promises as much as the first one.
-    let (answers, end) = (std::mem::take(&mut tenure.journal.answers), tenure.journal.end);
+    let (answers, is_safe) = (std::mem::take(&mut tenure.journal.answers), tenure.journal.end <= progress.reached);
+    let end = if is_safe { PhysicalOffset(0) } else { core.turn.view.log_range().1 };
     answer(core, answers, end, actions);
     core.write_changes(core.turn.time.wall, before, actions);
 }
@@ -106,25 +108,39 @@ pub fn appended(core: &mut Core, written: Written, result: Result<Appended, Erro
     }
 }
 
+/// The oldest place of the log that messages in flight need.
+pub fn needed_from(core: &Core) -> Option<PhysicalOffset> {
+    let Some(tenure) = core.pops.tenure.as_ref().filter(|tenure| tenure.is_loaded) else {
+        // A master copies forward for those who follow it. Anybody else may be the next to serve, and does not know yet what it needs.
+        let may_serve = core.delivers() || core.leadership.replicas.following.is_none();
+        let has_unread = || ReviveLog::new(&core.turn).has_unfinished(&core.turn.view, &core.consumption.offsets);
+        return (may_serve && has_unread()).then_some(PhysicalOffset(0));
+    };
+    let in_flight = tenure.leases.checkpoints().values().map(|checkpoint| checkpoint.physical());
+    in_flight.chain(tenure.commits.needed_from()).min()
+}
+
 fn answer(core: &mut Core, answers: Vec<(RequestId, Command)>, end: PhysicalOffset, actions: &mut Vec<Action>) {
     if answers.is_empty() {
         return;
     }
     let goal = goal(core);
-    let after = if reached(core, goal) >= end { After::Nothing } else { After::Stored { goal, end } };
+    let after = if reached(core, goal) >= end { After::Nothing } else { After::Noted { goal, end } };
     answers.into_iter().for_each(|(to, response)| core.answer(to, Answer { response, after }, actions));
 }
 
-/// What a producer waits for. But consumers go on while slaves are away: a record that is lost only brings a message twice.
+/// What a producer waits for. But consumers go on while slaves are away or far behind.
 fn goal(core: &Core) -> Goal {
-    let can_be_reached = |goal: &Goal| core.leadership.log.progress.held_by(goal.replicas).is_some();
-    core.goal(true).ok().filter(can_be_reached).unwrap_or_default()
+    let alone = Goal { flush: core.turn.waits_for_flush(), ..Goal::default() };
+    let gap_max = core.turn.config.replication.max_gap_not_in_sync;
+    let is_near = |held: PhysicalOffset| held.0 > 0 && core.turn.view.log_range().1 - held < gap_max;
+    core.goal(true).ok().filter(|goal| is_near(core.leadership.held_by(goal.replicas))).unwrap_or(alone)
 }
 
 /// Up to where the log is as safe as that.
 fn reached(core: &Core, goal: Goal) -> PhysicalOffset {
     let view = &core.turn.view;
-    let held = core.leadership.log.progress.held_by(goal.replicas).unwrap_or_default();
+    let held = core.leadership.held_by(goal.replicas);
     [goal.flush.then(|| view.flushed()), goal.commit.then(|| view.dispatched())]
         .into_iter()
         .flatten()
@@ -132,11 +148,14 @@ fn reached(core: &Core, goal: Goal) -> PhysicalOffset {
 }
 
 fn progress(core: &Core) -> Progress {
-    let (view, everything) = (&core.turn.view, PhysicalOffset(i64::MAX));
-    let reached = reached(core, goal(core));
+    let (view, reached) = (&core.turn.view, reached(core, goal(core)));
+    // Every slave that is linked copies the offsets, and may be promoted. A DLedger group elects nobody who lacks what is dispatched.
+    let slaves = if core.in_group().is_some() { Vec::new() } else { core.leadership.log.progress.replicas() };
+    let safe = slaves.into_iter().fold(view.dispatched().min(view.flushed()).min(reached), Ord::min);
     Progress {
-        safe: if core.turn.is_slave() { everything } else { view.dispatched().min(view.flushed()).min(reached) },
-        answered: if core.answers.waiters.is_empty() { everything } else { reached },
+        safe: if core.turn.is_slave() { PhysicalOffset(i64::MAX) } else { safe },
+        reached,
+        has_waiters: !core.answers.waiters.is_empty(),
         timers_fired: view.timers_delivered_until().min(core.turn.time.wall),
     }
 }
@@ -181,16 +200,6 @@ impl Pops {
         self.stopping(turn, actions);
         let unwritten = self.tenure.take().into_iter().flat_map(|tenure| tenure.journal.answers);
         actions.extend(unwritten.map(|(to, _)| Action::Reply { to, response: not_loaded().to_response() }));
-    }
-
-    /// The oldest place of the log that messages in flight need.
-    #[must_use]
-    pub fn needed_from(&self) -> Option<PhysicalOffset> {
-        let Some(tenure) = self.tenure.as_ref().filter(|tenure| tenure.is_loaded) else {
-            return (self.tenure.is_some() || self.paused_until.is_some()).then_some(PhysicalOffset(0));
-        };
-        let in_flight = tenure.leases.checkpoints().values().map(|checkpoint| checkpoint.physical());
-        in_flight.chain(tenure.commits.needed_from()).min()
     }
 
     /// When there is something to do without any event.

@@ -43,7 +43,7 @@ use super::turn::Turn;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Millis, Moment, PhysicalOffset, QueueId};
 
-pub(super) use entry::{appended, request, scanned, upkeep};
+pub(super) use entry::{appended, needed_from, request, scanned, upkeep};
 pub use figures::PopFigures;
 use tenure::Tenure;
 
@@ -137,8 +137,10 @@ struct Progress {
     /// No crash and no change of leader takes the log before this.
     safe: PhysicalOffset,
     /// Answers wait for nothing before this.
-    answered: PhysicalOffset,
-    /// Timers that were due before this are in their topics.
+    reached: PhysicalOffset,
+    /// Whether any answer waits; the late ones do not any more.
+    has_waiters: bool,
+    /// Timers that were due by then are in their topics.
     timers_fired: Millis,
 }
 

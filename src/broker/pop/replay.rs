@@ -7,7 +7,7 @@ use super::{Context, Found, Scanned};
 use crate::broker::action::Action;
 use crate::broker::consumption::leases::records::Record;
 use crate::broker::consumption::leases::{Checkpoint, Leases, RevivePlace};
-use crate::broker::consumption::offsets::TopicGroup;
+use crate::broker::consumption::offsets::{ConsumerOffsets, TopicGroup};
 use crate::broker::event::Event;
 use crate::broker::scan::Scan;
 use crate::broker::turn::Turn;
@@ -108,16 +108,19 @@ impl ReviveLog {
 
     pub fn commit(&self, floors: &[RevivePlace], cx: &mut Context<'_>) {
         for (queue, floor) in floors.iter().copied() {
-            if floor > self.committed_floor(queue, cx) {
+            if floor > self.committed_floor(queue, &cx.consumption.offsets) {
                 self.commit_floor(queue, floor, cx);
             }
         }
     }
 
-    fn committed_floor(&self, queue: QueueId, cx: &Context<'_>) -> QueueOffset {
-        QueueOffset(
-            cx.consumption.offsets.committed(&self.pair, queue).map_or(0, |last| last.0.saturating_add(1).max(0)),
-        )
+    /// Whether the offsets leave any record of ours to be read.
+    pub fn has_unfinished(&self, view: &View, offsets: &ConsumerOffsets) -> bool {
+        self.committed_floor(OWN_QUEUE, offsets) < view.queue_range(&self.pair.topic, OWN_QUEUE).max
+    }
+
+    fn committed_floor(&self, queue: QueueId, offsets: &ConsumerOffsets) -> QueueOffset {
+        QueueOffset(offsets.committed(&self.pair, queue).map_or(0, |last| last.0.saturating_add(1).max(0)))
     }
 
     fn commit_floor(&self, queue: QueueId, floor: QueueOffset, cx: &mut Context<'_>) {
@@ -126,7 +129,10 @@ impl ReviveLog {
 
     fn open(&mut self, cx: &mut Context<'_>) {
         for queue in (0..QUEUES_MAX).map(QueueId) {
-            let (floor, end) = (self.committed_floor(queue, cx), cx.turn.view.queue_range(&self.pair.topic, queue).max);
+            let (floor, end) = (
+                self.committed_floor(queue, &cx.consumption.offsets),
+                cx.turn.view.queue_range(&self.pair.topic, queue).max,
+            );
             // The offsets are those of a longer log; what is written from here on must not count as done with.
             if floor > end && !cx.turn.is_slave() {
                 self.commit_floor(queue, end, cx);
@@ -193,7 +199,7 @@ impl Tenure {
     fn restore(&mut self, mut checkpoint: Checkpoint, next: Option<QueueOffset>, cx: &Context<'_>) {
         let stamp = &checkpoint.stamp;
         if self.is_loaded {
-            self.adopt_cursor(&stamp.queue, stamp.start, cx);
+            self.adopt_cursor(&stamp.queue, cx);
         }
         let cursor = self.leases.cursor_mut(&stamp.queue);
         cursor.next = cursor.next.max(next.unwrap_or_default());

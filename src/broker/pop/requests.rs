@@ -35,8 +35,9 @@ const LATE_MILLIS: i64 = 500;
 /// Bytes of an `attemptId`, which clients make of a UUID.
 const ATTEMPT_BYTES_MAX: usize = 128;
 
-/// Pops are refused while a broker has so many checkpoints.
+/// While a broker has so many checkpoints, a group with more than [`MODEST_HIDDEN`] messages of a topic hidden is refused; at twice as many all are.
 const CHECKPOINTS_MAX: usize = 1_000_000;
+const MODEST_HIDDEN: usize = 1_024;
 
 impl Tenure {
     pub fn request(
@@ -59,8 +60,8 @@ impl Tenure {
 
     fn poll(&mut self, to: RequestId, client: &Client, command: &Command, cx: &mut Context<'_>) -> Result<(), Error> {
         let (kind, header) = as_pop(command)?;
-        self.check_limits(&header)?;
         let (pair, topic, _) = check_readable(header.topic, header.consumer_group, cx)?;
+        self.check_limits(&header, &pair)?;
         if header.queue_id.0 >= topic.read_queue_nums {
             let (queues, topic, client) = (topic.read_queue_nums, header.topic.to_owned(), client.remote.to_string());
             return Err(Error::QueueIllegal { queue: header.queue_id, topic, queues, client });
@@ -102,7 +103,7 @@ impl Tenure {
         Ok(())
     }
 
-    fn check_limits(&self, header: &PopRequest<'_>) -> Result<(), Error> {
+    fn check_limits(&self, header: &PopRequest<'_>, pair: &TopicGroup) -> Result<(), Error> {
         if usize::try_from(header.max_msg_nums).is_ok_and(|messages| messages > BATCH_MAX) {
             let reason = format!("maxMsgNums is {}, one pop takes {BATCH_MAX} messages at most", header.max_msg_nums);
             return Err(Error::InvalidParameter { reason });
@@ -112,8 +113,10 @@ impl Tenure {
                 reason: format!("attemptId is longer than {ATTEMPT_BYTES_MAX} bytes"),
             });
         }
-        // Where leases end by acks alone, refusing pops would keep them for ever.
-        if self.leases.checkpoints().len() >= CHECKPOINTS_MAX && self.leases.first_hidden().is_some() {
+        let checkpoints = self.leases.checkpoints().len();
+        if checkpoints >= 2 * CHECKPOINTS_MAX
+            || checkpoints >= CHECKPOINTS_MAX && self.leases.hidden_of(pair) > MODEST_HIDDEN
+        {
             let reason =
                 format!("{CHECKPOINTS_MAX} pops are not acknowledged; rocketmq_consumer_inflight_messages shows whose");
             return Err(Error::Busy { reason });

@@ -51,9 +51,9 @@ pub(super) struct Revival {
     is_reading: bool,
     not_before: Moment,
     originals: Vec<Original>,
-    /// The table has all acks whose timers were due before this.
+    /// The table has all acks whose timers were due by then.
     acks_known: Millis,
-    /// And those before this time, once the revive topic is read up to these ends.
+    /// And those due by this time, once the revive topic is read up to these ends.
     barrier: Option<(Millis, Vec<RevivePlace>)>,
     /// Checkpoints with messages that retention wants, and when they are looked for next.
     endangered: VecDeque<CheckpointId>,
@@ -85,7 +85,9 @@ impl Tenure {
         for _ in 0..EXPIRIES_MAX {
             let Some((_, id)) = self.leases.first_hidden().filter(|(until, _)| *until <= now) else { break };
             let Some(Checkpoint { acks_until, stamp, .. }) = self.leases.get(id) else { break };
-            let (acks_until, stays) = (*acks_until, stamp.is_ordered || !self.writes);
+            // That time has come by the steady clock; the wall clock may have been set back.
+            let acks_until = acks_until.map(|until| until.min(cx.turn.time.wall));
+            let stays = stamp.is_ordered || !self.writes;
             if self.writes && acks_until.is_some_and(|until| !self.knows_acks(until, progress)) {
                 self.leases.update(id, |checkpoint| checkpoint.phase = Phase::Hidden(now.plus(LOOK_AGAIN_MILLIS)));
             } else if stays {
@@ -99,14 +101,14 @@ impl Tenure {
     /// Whether the table has all acks whose timers were due by then.
     fn knows_acks(&mut self, until: Millis, progress: Progress) -> bool {
         let Revival { acks_known, barrier, .. } = &mut self.revival;
-        if barrier.is_none() && (*acks_known..progress.timers_fired).contains(&until) {
+        if barrier.is_none() && *acks_known < until && until <= progress.timers_fired {
             *barrier = Some((progress.timers_fired, self.log.ends()));
         }
         let is_read = |(queue, end): &RevivePlace| self.log.read_to(*queue) >= *end;
         if let Some((fired, _)) = barrier.take_if(|(_, ends)| ends.iter().all(is_read)) {
             *acks_known = fired;
         }
-        until < *acks_known
+        until <= *acks_known
     }
 
     /// The next pop gets the messages from where they are.

@@ -75,7 +75,7 @@ impl Tenure {
             self.heed(&notice, cx);
         }
         self.finish_round(progress, cx);
-        self.journal.answered(progress.answered);
+        self.journal.answered(if progress.has_waiters { progress.reached } else { self.journal.end });
         for harvest in std::mem::take(&mut self.harvests) {
             self.grant(harvest, cx);
         }

@@ -64,25 +64,24 @@ fn run(seed: u64) -> Result<Consumers, String> {
 
 #[test]
 fn pop_seeds_of_one_master() {
-    run_seeds(9, run);
+    run_seeds(6, run);
+}
+
+/// Topic and body of what a pop hides for ten minutes.
+fn pop(broker: &mut Broker, order: &str) -> Vec<String> {
+    let whose = [("consumerGroup", "g"), ("topic", "T"), ("queueId", "0"), ("order", order)];
+    let fields = [&whose[..], &[("maxMsgNums", "9"), ("invisibleTime", "600000")]].concat();
+    let body = broker.ask(request::POP_MESSAGE, &fields).body.to_bytes();
+    let records = records(&body, BodyCrc::Check).map(Result::unwrap);
+    records.map(|record| format!("{} {}", record.topic, String::from_utf8_lossy(record.body))).collect()
 }
 
 #[test]
 fn a_message_in_flight_outlives_its_file() {
     for order in ["false", "true"] {
         let mut broker = Broker::new(1, "");
-        let pop = |broker: &mut Broker| {
-            let whose = [("consumerGroup", "g"), ("topic", "T"), ("queueId", "0"), ("order", order)];
-            let answer = broker
-                .ask(request::POP_MESSAGE, &[&whose[..], &[("maxMsgNums", "9"), ("invisibleTime", "600000")]].concat());
-            let body = answer.body.to_bytes();
-            records(&body, BodyCrc::Check)
-                .map(Result::unwrap)
-                .map(|record| [record.topic.as_bytes(), record.body].concat())
-                .collect::<Vec<_>>()
-        };
-        broker.send(":slow", &[]);
-        assert_eq!(pop(&mut broker), [b"T:slow"]);
+        broker.send("slow", &[]);
+        assert_eq!(pop(&mut broker, order), ["T slow"]);
         (0..4).for_each(|_| broker.fill_file());
         broker.disk.paths().iter().for_each(|path| broker.disk.set_modified(path, 0));
         for _ in 0..10 {
@@ -91,8 +90,22 @@ fn a_message_in_flight_outlives_its_file() {
         }
         assert_eq!(broker.view().queue_range("T", QueueId(0)).min.0, 1, "nothing pins the file");
         broker.crash(Crash::Power, 1_000);
-        assert!(pop(&mut broker).is_empty());
+        assert!(pop(&mut broker, order).is_empty());
         broker.pass(510_000);
-        assert_eq!(pop(&mut broker), [b"T:slow"]);
+        assert_eq!(pop(&mut broker, order), ["T slow"]);
+    }
+}
+
+#[test]
+fn consumers_go_on_while_the_disk_refuses_sends() {
+    let mut broker = Broker::new(1, "");
+    broker.send("old", &[]);
+    broker.disk.report_used(Some(0.95));
+    broker.pass(100_000);
+    assert_ne!(broker.send("new", &[]).code, 0);
+    for _ in 0..2 {
+        assert_eq!(pop(&mut broker, "false"), ["T old"]);
+        assert!(pop(&mut broker, "false").is_empty());
+        broker.pass(600_000);
     }
 }

@@ -250,13 +250,15 @@ fn checkpoint_of(stamp: Stamp, body: ReviveBody<'_>, record: &RecordView<'_>, no
     let mut leases: smallvec::SmallVec<[Lease; 1]> = leases.collect();
     leases.sort_unstable_by_key(|lease| lease.offset);
     leases.dedup_by_key(|lease| lease.offset);
-    let left = stamp.left(now.wall);
-    let acks_until = now.wall.plus(left).max(record.store_timestamp.min(now.wall).plus(ACK_DELAY_MILLIS));
+    let visible_at = now.wall.plus(stamp.left(now.wall));
+    // The acks of one whose timer was late are later still.
+    let last_ack = visible_at.max(record.store_timestamp.min(now.wall).plus(ACK_DELAY_MILLIS));
+    let acks_until = (!stamp.is_ordered).then_some(last_ack);
     Checkpoint {
-        phase: Phase::Hidden(now.steady.plus(left.max(0))),
+        phase: Phase::Hidden(now.steady.plus(acks_until.unwrap_or(visible_at).since(now.wall).max(0))),
         is_suspended: body.suspended.unwrap_or(false),
         attempt: extras.attempt.as_deref().map(Arc::from),
-        acks_until: (!stamp.is_ordered).then_some(acks_until),
+        acks_until,
         ..Checkpoint::new(stamp, leases, now.steady)
     }
 }

@@ -131,8 +131,7 @@ impl Leases {
     /// Of the queues that a group pops: not those in which it has `committed` something else since.
     #[must_use]
     pub fn in_flight(&self, pair: &TopicGroup, committed: Option<&QueueOffsets>) -> OrderedMap<QueueId, InFlight> {
-        let before = GroupQueue { pair: pair.clone(), id: QueueId(-1) };
-        let own = self.cursors.after(Some(&before)).take_while(|(queue, _)| queue.pair == *pair);
+        let own = self.cursors_of(pair);
         let popped =
             own.filter(|(queue, cursor)| committed.and_then(|all| all.get(&queue.id)) == cursor.committed.as_ref());
         let in_flight = |cursor: &Cursor| InFlight {
@@ -141,6 +140,17 @@ impl Leases {
             next: cursor.next,
         };
         popped.map(|(queue, cursor)| (queue.id, in_flight(cursor))).collect()
+    }
+
+    /// Messages of a topic that a group has in flight and cannot pop again yet.
+    #[must_use]
+    pub fn hidden_of(&self, pair: &TopicGroup) -> usize {
+        self.cursors_of(pair).map(|(_, cursor)| cursor.leases.len() - cursor.visible.len()).sum()
+    }
+
+    fn cursors_of<'a>(&'a self, pair: &'a TopicGroup) -> impl Iterator<Item = (&'a GroupQueue, &'a Cursor)> {
+        let before = GroupQueue { pair: pair.clone(), id: QueueId(-1) };
+        self.cursors.after(Some(&before)).take_while(move |(queue, _)| queue.pair == *pair)
     }
 
     /// Forgets one without leases.

@@ -70,3 +70,12 @@ fn one_long_lease_does_not_make_a_start_read_everything() {
     wait(bench, 8 * INVISIBLE);
     assert_eq!(shown(&pop(bench, &[])), "slow'");
 }
+
+#[test]
+fn a_late_sync_costs_the_consumer_no_attempt() {
+    let bench = &mut broker("flushDiskType = \"SYNC_FLUSH\"\nsyncFlushTimeout = 1000", &["a"]);
+    bench.jobs_run = false;
+    let waiting = poll(bench, &[]);
+    bench.pass(1_000);
+    assert_eq!(polled(bench, waiting).as_deref(), Some("a"));
+}
