@@ -7,6 +7,7 @@ use bytes::Bytes;
 use crate::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::properties::key;
 use crate::protocol::record::{BodyCrc, RecordView};
+use crate::protocol::topic_name;
 use crate::quorum::Member;
 use crate::store::{Append, Appended, NewMessage};
 
@@ -159,8 +160,10 @@ impl Core {
         let message = RecordView::parse(record, BodyCrc::Trust).ok()?;
         let topic = message.property(key::REAL_TOPIC)?;
         let queue = self.readable_queue(topic, message.property(key::REAL_QUEUE_ID)?.parse().ok()?);
+        // A store of Java's may have come from a cluster of another name.
+        let is_of_pop = topic.starts_with(topic_name::REVIVE_LOG_PREFIX);
         Some(NewMessage {
-            topic: topic.into(),
+            topic: if is_of_pop { topic_name::revive_topic(&self.turn.identity.cluster).into() } else { topic.into() },
             queue,
             flag: message.flag,
             sys_flag: message.sys_flag,

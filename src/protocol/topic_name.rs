@@ -212,6 +212,12 @@ pub fn dlq_topic(group: &str) -> String {
     format!("{DLQ_PREFIX}{group}")
 }
 
+/// The topic with the checkpoints and acks of pops.
+#[must_use]
+pub fn revive_topic(cluster: &str) -> String {
+    format!("{REVIVE_LOG_PREFIX}{cluster}")
+}
+
 /// The topic replies of a cluster go to.
 #[must_use]
 pub fn reply_topic(cluster: &str) -> String {

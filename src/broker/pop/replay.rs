@@ -48,7 +48,7 @@ pub(super) struct ReviveLog {
 
 impl ReviveLog {
     pub fn new(turn: &Turn) -> ReviveLog {
-        let topic = [topic_name::REVIVE_LOG_PREFIX, &turn.identity.cluster].concat().into();
+        let topic = topic_name::revive_topic(&turn.identity.cluster).into();
         ReviveLog {
             pair: TopicGroup { topic, group: topic_name::REVIVE_GROUP.into() },
             queues: OrderedMap::new(),

@@ -79,3 +79,22 @@ fn a_late_sync_costs_the_consumer_no_attempt() {
     bench.pass(1_000);
     assert_eq!(polled(bench, waiting).as_deref(), Some("a"));
 }
+
+/// As Java 5.5.0 wrote it, but for names and times.
+const JAVA_CHECKPOINT: &str = r#"{"bm":0,"bn":"b","c":"g","d":[0,1,2],"it":10000,"n":3,"pt":1699999999000,"q":0,"reviveTime":1700000009000,"ro":0,"so":0,"sp":false,"t":"t"}"#;
+
+#[test]
+fn handles_of_java_count_while_their_checkpoint_is_still_in_a_timer() {
+    let bench = &mut broker("", &["acked", "extended", "left"]);
+    bench.create_group("g");
+    bench.commit("t", "g", 3);
+    let timer = "TAGS\u{1}ck\u{2}TIMER_DELIVER_MS\u{1}1700000008000";
+    assert_eq!(bench.produce("rmq_sys_REVIVE_LOG_former", 3, JAVA_CHECKPOINT, timer).code, 0);
+    let handle = |offset| format!("0 1699999999000 10000 3 0 b 0 {offset}");
+    assert_eq!(about(bench, request::ACK_MESSAGE, &handle(0), &[]).code, 0);
+    assert_eq!(about(bench, request::CHANGE_MESSAGE_INVISIBLETIME, &handle(1), &[("invisibleTime", "15000")]).code, 0);
+    for (millis, expected) in [(8_750, ""), (3_000, "left'"), (4_000, "extended'")] {
+        wait(bench, millis);
+        assert_eq!(shown(&pop(bench, &[])), expected);
+    }
+}
