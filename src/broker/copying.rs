@@ -103,7 +103,14 @@ impl Core {
             // The Controller has not chosen between the master and a log with later epochs than its own.
             Wish::Cut { to } if self.replica().is_some_and(|replica| replica.term() >= self.newest_epoch()) => {
                 let is_javas = self.replica().is_some_and(|replica| replica.for_links().master_is_java);
-                if is_javas || to < held.shown { Ruling::SetAside } else { Ruling::Cut }
+                match held.lost {
+                    // An empty replica was elected before this one came with the group's whole past.
+                    Some((oldest, newest)) if to <= held.first && newest.since(oldest) > POWER_FAILURE_MILLIS => {
+                        Ruling::StandApart
+                    }
+                    _ if is_javas || to < held.shown => Ruling::SetAside,
+                    _ => Ruling::Cut,
+                }
             }
             Wish::Cut { to } => match held.lost {
                 None => Ruling::Cut,
@@ -131,11 +138,16 @@ impl Core {
 
     fn reason_to_stand_apart(&self, to: PhysicalOffset, held: &Held) -> String {
         let mark = self.turn.config.store.give_way();
+        let remedy = match self.replica() {
+            Some(_) => {
+                "stop all brokers of this name, run mqadmin cleanBrokerMetadata for it, and start this one first"
+            }
+            None => "stop the master, touch give-way in its storePathRootDir, and start it",
+        };
         format!(
             "stands apart: the master lacks everything from {to} on, and this copy goes on to {end}. That is more than a power failure \
              explains, so it keeps all it has, serves reads and copies nothing. If the master's disk or path is wrong, mend that. If \
-             the master's copy counts: touch {mark}, and restart this broker. If this copy counts: stop the master, touch \
-             give-way in its storePathRootDir, and start it",
+             the master's copy counts: touch {mark}, and restart this broker. If this copy counts: {remedy}",
             end = held.end,
             mark = mark.display(),
         )

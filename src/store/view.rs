@@ -103,6 +103,12 @@ impl View {
         self.shared.queues.get(topic, queue).map(|queue| queue.range()).unwrap_or_default()
     }
 
+    /// The number that the next message of a queue gets while this store leads: what is not dispatched counts too.
+    #[must_use]
+    pub fn next_number(&self, topic: &str, queue: QueueId) -> QueueOffset {
+        self.shared.queues.get(topic, queue).map(|queue| queue.assigned()).unwrap_or_default()
+    }
+
     /// Topics that have queues, by name.
     #[must_use]
     pub fn topics(&self) -> Vec<Arc<str>> {

@@ -9,7 +9,8 @@ use mqcontainer::env::Env;
 use mqcontainer::protocol::body::epochs::EpochEntryCache;
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::json;
+use mqcontainer::protocol::record::{BodyCrc, records};
+use mqcontainer::protocol::{json, message_id};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -135,6 +136,8 @@ async fn a_master_that_is_stopped_hands_over_with_topics_groups_offsets_and_what
     }
     let place = [("consumerGroup", "readers"), ("topic", TOPIC), ("queueId", "0"), ("commitOffset", "1")];
     peer.call(&address, command(request::UPDATE_CONSUMER_OFFSET, &place)).await?;
+    let ahead = [("consumerGroup", "readers"), ("topic", TOPIC), ("queueId", "1"), ("commitOffset", "9")];
+    peer.call(&address, command(request::UPDATE_CONSUMER_OFFSET, &ahead)).await?;
 
     assert_eq!(peer.remove_broker_id(&running.admin, "g", old).await?.code, response::SUCCESS);
     let (new, address, after) = in_role(&running, ReplicaRole::Master).await;
@@ -143,6 +146,8 @@ async fn a_master_that_is_stopped_hands_over_with_topics_groups_offsets_and_what
         peer.call(&address, command(request::QUERY_CONSUMER_OFFSET, &place)).await?.ext.get("offset"),
         Some("1")
     );
+    let lowered = peer.call(&address, command(request::QUERY_CONSUMER_OFFSET, &ahead)).await?;
+    assert_eq!(lowered.ext.get("offset"), Some("0"), "an offset beyond its queue would pass new messages over");
     let group = peer.call(&address, command(request::GET_SUBSCRIPTIONGROUP_CONFIG, &[("group", "readers")])).await?;
     assert_eq!(serde_json::from_slice::<Value>(&group.body.to_bytes())?["retryMaxTimes"], 7);
     for (topic, _) in later {
@@ -150,6 +155,43 @@ async fn a_master_that_is_stopped_hands_over_with_topics_groups_offsets_and_what
     }
     send(&running, "after").await;
     all_have(&running, &["before", "after"]).await;
+    running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_open_transaction_and_a_popped_message_go_on_at_the_next_master() -> Outcome<()> {
+    let running = start(tempfile::tempdir()?, |folder| group_tables(folder, 2, NO_TIMEOUT)).await?;
+    let (peer, (old, address, _)) = (Peer::new(), in_role(&running, ReplicaRole::Master).await);
+    let pop = async |address: &str| {
+        let fields = [
+            ("consumerGroup", "readers"),
+            ("topic", TOPIC),
+            ("queueId", "0"),
+            ("maxMsgNums", "8"),
+            ("invisibleTime", "600000"),
+        ];
+        let answer = peer.call(address, command(request::POP_MESSAGE, &fields)).await.unwrap_or_default();
+        records(&answer.body.to_bytes(), BodyCrc::Check).map(|record| record.unwrap().body.to_vec()).collect::<Vec<_>>()
+    };
+    peer.send(&address, TOPIC, "popped").await?;
+    until("it is popped", || async { pop(&address).await == [b"popped"] }).await;
+    let properties = "TRAN_MSG\u{1}true\u{2}PGROUP\u{1}examples\u{2}UNIQ_KEY\u{1}K\u{2}";
+    let half = peer.call(&address, send_command(TOPIC, Some(properties), "committed".into())).await?;
+    let at = message_id::decode(half.ext.get("msgId").unwrap()).unwrap().1.to_string();
+
+    let (_, address, _) = elect(&running, 1 - old).await?;
+    let end = [
+        ("producerGroup", "examples"),
+        ("tranStateTableOffset", "0"),
+        ("commitLogOffset", &at),
+        ("commitOrRollback", "8"),
+        ("msgId", "K"),
+    ];
+    until("it is committed", || async { peer.call(&address, command(request::END_TRANSACTION, &end)).await.is_ok() })
+        .await;
+    all_have(&running, &["popped", "committed"]).await;
+    until("the other one stays invisible", || async { pop(&address).await == [b"committed"] }).await;
     running.stop().await;
     Ok(())
 }

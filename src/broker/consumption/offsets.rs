@@ -241,6 +241,18 @@ impl ConsumerOffsets {
         (self.committed, self.version) = (committed, version);
     }
 
+    /// No offset stays beyond the end of its queue, as far as that is known: new messages with those numbers would be passed over.
+    pub fn lower(&mut self, end_of: impl Fn(&str, QueueId) -> Option<QueueOffset>) {
+        for (key, queues) in &mut self.committed {
+            for (queue, offset) in queues {
+                if let Some(end) = end_of(&key.topic, *queue).filter(|end| end < offset) {
+                    *offset = end;
+                    self.changes.mark();
+                }
+            }
+        }
+    }
+
     /// Pairs that another table has deleted go, unless that is known here. Returns how many.
     fn follow_deletions(&mut self, committed: &OffsetTable, rewinds: &Rewinds) -> usize {
         let news = rewinds.unknown_to(&self.rewinds).filter(|key| !committed.contains_key(key));

@@ -203,6 +203,9 @@ impl Core {
         if self.leadership.replica.as_mut().is_some_and(|replica| replica.marked(term)) {
             self.leadership.replicas.apart = None;
             self.catalogue.topics.lead(self.turn.time.wall, term.0.into());
+            // Offsets travel beside the log, and may have come further.
+            let (topics, view) = (&self.catalogue.topics, &self.turn.view);
+            self.consumption.offsets.lower(|topic, queue| topics.get(topic).map(|_| view.next_number(topic, queue)));
             self.lead_group(self.turn.time.wall, term, actions);
         }
     }

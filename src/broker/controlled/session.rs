@@ -21,8 +21,8 @@ use crate::protocol::headers::controller::{
 use crate::protocol::headers::lease::{AlterFence, LeaseResponse, ReplicaReport};
 use crate::protocol::headers::namesrv::BrokerHeartbeatRequest;
 use crate::protocol::ids::{BrokerId, BrokerIdentity, Moment, Now, PhysicalOffset};
-use crate::protocol::json;
 use crate::protocol::raft::{LogEnd, Term};
+use crate::protocol::{json, properties_text};
 
 /// The pause after a request that was in vain.
 const RETRY_MILLIS: i64 = 100;
@@ -99,6 +99,8 @@ pub(super) struct Session {
     /// Java's Controller is to be asked for an election in this name, and who is master.
     election: Option<BrokerId>,
     polls: bool,
+    /// Its `enableElectUncleanMaster`, once its leader has been asked.
+    elects_unclean: Option<bool>,
     beat_at: Moment,
     reported: ReplicaReport,
     /// Why the last errand was in vain.
@@ -131,6 +133,7 @@ impl Session {
             errand_at: Some(now),
             election: None,
             polls: false,
+            elects_unclean: None,
             beat_at: now,
             reported: ReplicaReport::default(),
             trouble: None,
@@ -228,6 +231,7 @@ impl Session {
             Enrolment::AskForId => Some(code::CONTROLLER_GET_NEXT_BROKER_ID),
             Enrolment::Apply(_) => Some(code::CONTROLLER_APPLY_BROKER_ID),
             Enrolment::Register => Some(code::CONTROLLER_REGISTER_BROKER),
+            Enrolment::Done if self.polls && self.elects_unclean.is_none() => Some(code::GET_CONTROLLER_CONFIG),
             Enrolment::Done if self.polls && self.election.is_some() => Some(code::CONTROLLER_ELECT_MASTER),
             Enrolment::Done if self.polls => Some(code::CONTROLLER_GET_REPLICA_INFO),
             Enrolment::Done | Enrolment::SaveApplication(_) | Enrolment::SaveId(_) => None,
@@ -357,6 +361,12 @@ impl Session {
             (code::CONTROLLER_REGISTER_BROKER | code::CONTROLLER_GET_REPLICA_INFO, ..) if is_unknown(answer) => {
                 return Ok(self.apply_again(now));
             }
+            (code::GET_CONTROLLER_CONFIG, ..) => {
+                let keys =
+                    properties_text::parse(&String::from_utf8_lossy(&answer.body.to_bytes())).unwrap_or_default();
+                self.elects_unclean =
+                    Some(keys.iter().any(|(key, value)| key == "enableElectUncleanMaster" && value == "true"));
+            }
             // The question that follows tells what came of it.
             (code::CONTROLLER_ELECT_MASTER, ..) => {}
             (code::CONTROLLER_GET_REPLICA_INFO, response::SUCCESS, _) => {
@@ -367,6 +377,7 @@ impl Session {
                     master: header.master_id.zip(header.master_address.map(Arc::from)),
                     set: json::from_java(&answer.body.to_bytes()).map_err(|error| error.to_string())?,
                     lease: (sent, self.timeout),
+                    elects_unclean: self.elects_unclean == Some(true),
                     ..Assignment::default()
                 })));
             }
@@ -387,6 +398,7 @@ impl Session {
             self.controllers.push(address.into());
         }
         self.leader = self.leader.or(known).or(Some(self.configured));
+        self.elects_unclean = None;
         self.beat_at = self.beat_at.min(now.plus(RETRY_MILLIS));
         Ok(())
     }

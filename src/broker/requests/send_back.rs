@@ -148,7 +148,9 @@ impl Core {
             actions.push(self.escape(copy, AfterEscape::SendBack { to, group, topic: original, dead }));
             return Ok(());
         }
-        let then = AfterAppend::SendBack { to, group, topic: original, dead, goal: self.goal(false)? };
+        // The consumer's offset passes the message next, and may reach the next master sooner than this copy.
+        let goal = self.goal(self.replica().is_some())?;
+        let then = AfterAppend::SendBack { to, group, topic: original, dead, goal };
         actions.push(Action::Append { messages: Append { messages: smallvec::smallvec![copy] }, then });
         Ok(())
     }

@@ -10,7 +10,7 @@ const BUG_SEEDS: u64 = 200;
 const BUGS: [(Bug, &str); 7] = [
     (Bug::HideDoubt, "lacks the message"),
     (Bug::NoLease, "two masters take messages"),
-    (Bug::ShrinkUnagreed, "lacks the message"),
+    (Bug::ShrinkUnagreed, "two masters take messages"),
     (Bug::ClosedIsDead, "two masters take messages"),
     (Bug::ControllerForgets, "two "),
     (Bug::ReportBeforeFlush, "has lost the message"),
