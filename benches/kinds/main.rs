@@ -14,6 +14,7 @@
 
 #[path = "../harness/mod.rs"]
 mod harness;
+mod timers;
 
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
@@ -58,6 +59,9 @@ struct Arguments {
     /// Seconds of load before Java's broker is measured
     #[arg(long, default_value_t = 90)]
     warm_up: u32,
+    /// Timers that wait in the load `timers`
+    #[arg(long, default_value_t = 10_000_000)]
+    waiting: u32,
     /// Our program
     #[arg(long, default_value = env!("CARGO_BIN_EXE_mqcontainer"))]
     server: PathBuf,
@@ -84,6 +88,9 @@ fn main() {
     println!("{}; load average {}", Machine::now().line(), machine::load_average());
     for load in LOADS.iter().filter(|load| arguments.wants(load.name)) {
         compare(&arguments, load, &java);
+    }
+    if arguments.wants("timers") {
+        timers::measure(arguments.waiting, || arguments.deploy(Kind::OneContainer, &java, ""));
     }
 }
 

@@ -114,7 +114,7 @@ impl Core {
             }
             (AfterEscape::Timer(message), result) => {
                 if let Err(error) = &result {
-                    tracing::warn!(broker = %self.turn.identity, topic = %message.topic, error, "timer not delivered yet");
+                    tracing::warn!(broker = %self.turn.identity, topic = %message.topic, error, "timer not delivered yet, and later ones wait for it");
                 }
                 self.schedule.timers.escaped(self.turn.time.steady, *message, result.is_ok());
             }

@@ -10,9 +10,10 @@ use tokio::sync::watch;
 use crate::config::{Broker, Dledger, Role};
 use crate::env::{Device, Disk, Env, Share, TaskKind, mailbox};
 use crate::protocol::ha::Epoch;
-use crate::protocol::ids::{BrokerIdentity, Moment, Now, PhysicalOffset};
+use crate::protocol::ids::{BrokerIdentity, Moment, Now, PhysicalOffset, QueueId};
 use crate::protocol::raft::{Envelope, MemberId};
 use crate::protocol::topic_name;
+use crate::protocol::topic_name::WHEEL_TIMER;
 use crate::raft::{self, Doubt, HardState, Raft};
 use crate::remoting::Client;
 use crate::replication::epochs::{Birth, Epochs};
@@ -270,6 +271,10 @@ pub fn open(
     let loaded = Loaded { epochs, slaves, awaited, ..tables };
     let mut core = Core::new(Arc::clone(config), store.view(), &loaded, now, seed)
         .map_err(|(file, error)| unreadable(&folder, file, &error))?;
+    let timers = store.view().queue_range(WHEEL_TIMER, QueueId(0));
+    if !config.timers.enabled && timers.min < timers.max {
+        tracing::warn!(broker = %config.identity, "the log has timers, and timerWheelEnable is false: those that wait are not delivered and expire");
+    }
     core.restore(now.wall, &lost);
     for sentence in super::left_out::in_store(&**disk, &core.catalogue.topics, &core.turn) {
         tracing::warn!(broker = %config.identity, "{sentence}");

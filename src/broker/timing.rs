@@ -54,8 +54,19 @@ impl Core {
         if self.timer_delivery() != Some(due.delivery) {
             return;
         }
+        if let Some(member) = &mut self.leadership.log.member {
+            if due.lacks_some {
+                member.lacks_message();
+            }
+            if member.leaves_some_behind() && self.schedule.timers.waits_for_successor(self.turn.time.steady) {
+                return;
+            }
+        }
         let messages: Vec<_> = due.timers.iter().filter_map(|timer| self.timer_message(timer)).collect();
-        if messages.iter().any(|message| self.catalogue.is_closed(&self.turn, &message.topic)) {
+        // A disk that is too full takes them only when that frees a file.
+        let has_room =
+            due.delivery == Delivery::Escape || self.turn.view.has_room() || self.turn.view.expiring().is_some();
+        if !has_room || messages.iter().any(|message| self.catalogue.is_closed(&self.turn, &message.topic)) {
             return self.schedule.timers.pause(self.turn.time.steady);
         }
         if due.delivery == Delivery::Escape {
@@ -120,4 +131,38 @@ fn stamped(record: &RecordView<'_>, now: Millis) -> Option<String> {
     properties::set(&mut text, key::TIMER_ENQUEUE_MS, itoa::Buffer::new().format(record.store_timestamp.0));
     properties::set(&mut text, key::TIMER_DEQUEUE_MS, itoa::Buffer::new().format(now.0));
     (text.len() <= properties::LENGTH_MAX).then_some(text)
+}
+
+#[cfg(test)]
+#[expect(clippy::disallowed_methods, reason = "the test damages a file")]
+mod tests {
+    use std::fs::File;
+    use std::os::unix::fs::FileExt;
+
+    use super::*;
+    use crate::broker::testing::Bench;
+    use crate::quorum::testing::leader;
+
+    /// Of two timers the first is damaged. How many come, and whether the log says that they are done with.
+    fn goes_on(in_group: bool) -> (i64, bool) {
+        let mut bench = Bench::new();
+        bench.create_topic("t");
+        for body in ["one", "two"] {
+            assert_eq!(bench.produce("t", 0, body, "TIMER_DELAY_SEC\u{1}1\u{2}").code, 0);
+        }
+        bench.pass(100);
+        let file = bench.machine.core.turn.config.store.commit_log.join("00000000000000000000");
+        File::options().write(true).open(file).unwrap().write_all_at(b"0", 88).unwrap();
+        if in_group {
+            (bench.machine.core.leadership.log, _) = leader(bench.now.steady.plus(900), 3);
+        }
+        bench.pass(900);
+        let end = |topic| bench.machine.store.view().queue_range(topic, QueueId(0)).max.0;
+        (end("t"), end(topic_name::TIMER_PROGRESS) > 0)
+    }
+
+    #[test]
+    fn a_timer_that_is_damaged_here_is_left_to_the_next_leader() {
+        assert_eq!([true, false].map(goes_on), [(0, false), (1, true)]);
+    }
 }

@@ -12,6 +12,7 @@ use crate::observe::exposition::{Buckets, Exposition, Owner, Source, count};
 use crate::ordered::OrderedMap;
 use crate::protocol::body::heartbeat::ConsumeType;
 use crate::protocol::codes::{language, version};
+use crate::store::timers::{BOUNDS_SECONDS, DELAY_BOUNDS_SECONDS};
 
 /// `protocol_type`: what clients of these ports speak.
 pub(super) const PROTOCOL: &str = "remoting";
@@ -107,7 +108,7 @@ fn add_timers(page: &mut Exposition, owner: &Owner, broker: &Snapshot) {
         page.add(family, Some(owner), &LOCAL_DISK, signed(value));
     }
     let [kind, medium] = LOCAL_DISK;
-    for (bound, timers) in crate::store::timers::BOUNDS_SECONDS.iter().zip(wheel.due_within) {
+    for (bound, timers) in BOUNDS_SECONDS.iter().zip(wheel.due_within) {
         page.add(&series::TIMER_MESSAGE_SNAPSHOT, Some(owner), &[kind, medium, &bound.to_string()], signed(timers));
     }
     for (topic, timers) in &broker.timers_by_topic {
@@ -115,6 +116,8 @@ fn add_timers(page: &mut Exposition, owner: &Owner, broker: &Snapshot) {
         page.add(&series::TIMING_MESSAGES, Some(owner), &labels, signed(timers.waiting));
         page.add(&series::TIMER_ENQUEUED, Some(owner), &labels, count(timers.enqueued));
         page.add(&series::TIMER_DEQUEUED, Some(owner), &labels, count(timers.dequeued));
+        let buckets = Buckets { bounds: &DELAY_BOUNDS_SECONDS, counts: &timers.delays, sum: count(timers.delays_sum) };
+        page.histogram(&series::DELAY_MESSAGE_LATENCY, Some(owner), &labels, buckets);
     }
 }
 

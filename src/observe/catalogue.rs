@@ -158,6 +158,8 @@ families! {
         "Timers and recalls that have entered the wheel.";
     TIMER_DEQUEUED = "rocketmq_timer_dequeue_total" Counter Broker ["storage_type", "storage_medium", "topic"]
         "Timers and recalls that have left it: delivered, recalled or copied forward.";
+    DELAY_MESSAGE_LATENCY = "rocketmq_delay_message_latency_seconds" Histogram Broker ["storage_type", "storage_medium", "topic"]
+        "For how long timers were to wait when they entered the wheel.";
     TIMER_MESSAGE_SNAPSHOT = "rocketmq_timer_message_snapshot" Gauge Broker ["storage_type", "storage_medium", "timer_bound_s"]
         "Timers and recalls that are due within so many seconds, and not within the bound before.";
 

@@ -11,6 +11,8 @@ use crate::protocol::ids::PhysicalOffset;
 
 /// So many surveys of a full disk in a row may find the same record needed.
 const STALLS_MAX: u32 = 10;
+/// Surveys for which copies are left alone that retention wants again, unless the log grows by a file.
+const REST_SURVEYS: u32 = 60;
 
 /// How urgent it is that files go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,13 +31,42 @@ pub(super) struct Needed {
     /// The oldest record that is needed.
     from: Option<PhysicalOffset>,
     stalls: u32,
+    lap: Option<Lap>,
+}
+
+/// One way through all files, while a disk stays short. When what is needed fills them, the next one would free nothing.
+#[derive(Clone, Copy, Debug)]
+enum Lap {
+    Running { until: PhysicalOffset },
+    Over { at: PhysicalOffset, surveys: u32 },
 }
 
 impl Needed {
     pub(super) fn set(&mut self, from: Option<PhysicalOffset>) {
         if from != self.from {
-            *self = Needed { from, stalls: 0 };
+            (self.from, self.stalls) = (from, 0);
         }
+    }
+
+    /// Whether the file that [`Needed::spare`] has named is to be copied now, in a log that ends at `end`.
+    pub(super) fn is_worth_copying(
+        &mut self,
+        expiring: Option<PhysicalOffset>,
+        end: PhysicalOffset,
+        file_bytes: i64,
+    ) -> bool {
+        self.lap = expiring.map(|expiring| match self.lap {
+            Some(Lap::Running { until }) if expiring <= until => Lap::Running { until },
+            Some(Lap::Running { .. }) => Lap::Over { at: end, surveys: 0 },
+            Some(Lap::Over { at, surveys }) if surveys < REST_SURVEYS && end - at < file_bytes => {
+                Lap::Over { at, surveys: surveys + 1 }
+            }
+            _ => Lap::Running { until: end },
+        });
+        if matches!(self.lap, Some(Lap::Over { .. })) {
+            self.stalls = 0;
+        }
+        matches!(self.lap, Some(Lap::Running { .. }))
     }
 
     /// Takes the files that are needed out of those to delete. Returns the end of the first of them: one file is emptied at a time, so that

@@ -390,6 +390,9 @@ impl Store {
         };
         let expiring = self.upkeep.needed.spare(&mut decision.delete, self.shared.log.segment_bytes(), pressure);
         let expiring = expiring.filter(|_| self.is_leading());
+        let copies =
+            self.upkeep.needed.is_worth_copying(expiring, self.flush.written(), self.shared.log.segment_bytes());
+        let expiring = expiring.filter(|_| copies);
         self.shared.expiring.store(expiring.unwrap_or_default().0, Ordering::Relaxed);
         expiring.is_some()
     }

@@ -132,6 +132,42 @@ async fn what_comes_due_without_its_master_is_delivered_once_by_another() -> Out
     Ok(())
 }
 
+/// `ScheduleSlaveActingMasterIT` and `GetMetadataReverseIT`, for timers.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn timers_go_on_at_an_acting_slave_and_then_at_its_master() -> Outcome<()> {
+    let timer = |seconds: u32, body: &'static str| {
+        send_command("T", Some(&format!("TIMER_DELAY_SEC\u{1}{seconds}")), body.into())
+    };
+    let mut fleet = Fleet::start(AUTO).await?;
+    fleet.create_topic("T").await?;
+    fleet.until_in_sync(0, 2).await;
+    let (master, slave) = (fleet.broker(0, 0), fleet.broker(0, 1));
+    fleet.peer.call(&master, timer(4, "2 at the slave")).await?;
+    fleet.peer.call(&master, timer(1, "1 at the master")).await?;
+    fleet.peer.pull_all(&slave, "T", 1).await?;
+    fleet.take_away(0).await?;
+    until("both have come", || async { arrived(&fleet).await.len() >= 2 }).await;
+    until("the slave knows that", || async {
+        let counts = fleet.peer.call(&slave, Command { code: request::GET_TIMER_METRICS, ..Command::default() }).await;
+        counts.is_ok_and(|counts| String::from_utf8_lossy(&counts.body.to_bytes()).contains(r#""count":0"#))
+    })
+    .await;
+
+    fleet.bring_back(0).await?;
+    fleet.until_members(0, SIZE).await;
+    until("the slave acts no more", || async { fleet.acts(0, 1).await.is_ok_and(|acts| !acts) }).await;
+    fleet.until_in_sync(0, 2).await;
+    fleet.peer.call(&master, timer(1, "3 at the master again")).await?;
+    until("the third has come", || async { arrived(&fleet).await.len() >= 3 }).await;
+    assert_eq!(arrived(&fleet).await, ["1 at the master", "2 at the slave", "3 at the master again"]);
+    let (_, page) = fleet.container(1).page("/metrics").await?;
+    assert!(
+        page.lines().any(|line| line.starts_with("rocketmq_timer_dequeue_total{") && line.contains(r#"topic="T""#)),
+        "{page}"
+    );
+    fleet.stop().await
+}
+
 /// `PullMultipleReplicasIT`: what a consumer sends back to a slave is stored by a master of the same container.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_message_sent_back_to_a_slave_comes_again() -> Outcome<()> {

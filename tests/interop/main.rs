@@ -43,6 +43,7 @@ mod sql92;
 mod store_swap;
 #[path = "../../examples/support/mod.rs"]
 mod support;
+mod timers;
 mod toolchain;
 mod transactions;
 mod upgrade;

@@ -8,6 +8,8 @@ use crate::store::timers::{Delivery, Heard, Progress};
 
 /// The pause after a delivery that has failed.
 const RETRY_MILLIS: i64 = 1_000;
+/// For so long a leader whose log is damaged leaves timers to the member that is to take over.
+const SUCCESSOR_MILLIS: i64 = 10_000;
 /// So often a slave with timers asks its master how far it is.
 const ASK_MILLIS: i64 = 1_000;
 
@@ -19,6 +21,7 @@ pub struct TimerDelivery {
     /// The log below may have progress, of this broker or of the one that led before.
     awaited: PhysicalOffset,
     paused_until: Option<Moment>,
+    waits_since: Option<Moment>,
     /// Of the batch that escapes: what is done with it, its messages that are to be sent, and how many are on their way.
     escaping: Option<Progress>,
     unsent: Vec<NewMessage>,
@@ -46,6 +49,15 @@ impl TimerDelivery {
     /// A batch cannot be delivered now.
     pub fn pause(&mut self, now: Moment) {
         self.paused_until = Some(now.plus(RETRY_MILLIS));
+    }
+
+    /// Whether a leader that may lack timers holds the others back: its progress would tell every member to forget them.
+    pub fn waits_for_successor(&mut self, now: Moment) -> bool {
+        let waits = now.since(*self.waits_since.get_or_insert(now)) < SUCCESSOR_MILLIS;
+        if waits {
+            self.pause(now);
+        }
+        waits
     }
 
     /// Other masters are to store a batch.

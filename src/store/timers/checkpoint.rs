@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use bytes::{Buf, BufMut};
 
 use super::progress::{Progress, Tick};
+use super::timer_log;
 use super::unit::{Place, Unit};
 use crate::env::Disk;
 use crate::protocol::body::data_version::DataVersion;
@@ -147,7 +148,10 @@ impl Checkpoint {
 /// The commit log ends at `end`, after a cut or a recovery: a timer log that is made of more is given up.
 pub(in crate::store) fn cut_back(shared: &Shared, disk: &dyn Disk, end: PhysicalOffset) -> Result<(), Error> {
     let checkpoint = Checkpoint::load(shared, disk)?;
-    if checkpoint.position > end { checkpoint.without_log(shared).save(shared, disk) } else { Ok(()) }
+    // An import brings Java's checkpoint without the timer log, and Java must not believe it then.
+    let is_imported =
+        checkpoint.heard != Progress::default() && !disk.exists(&shared.options.store.root.join(timer_log::FOLDER));
+    if checkpoint.position > end || is_imported { checkpoint.without_log(shared).save(shared, disk) } else { Ok(()) }
 }
 
 fn path(shared: &Shared) -> PathBuf {

@@ -48,6 +48,8 @@ pub struct Due {
     pub before: Progress,
     /// What is done once they are.
     pub progress: Progress,
+    /// Timers were passed over, now or earlier, which are damaged in this copy of the log.
+    pub lacks_some: bool,
     /// The end of the topic of progress when they were chosen.
     pub(super) basis: QueueOffset,
 }
@@ -148,6 +150,7 @@ impl Wheel {
                 timers: Vec::new(),
                 before: self.done.clone(),
                 progress: self.done.clone(),
+                lacks_some: false,
                 basis: self.next_progress,
             },
             has_moved: appends && self.has_unlogged(),
@@ -162,7 +165,7 @@ impl Wheel {
         if let Some((tick, slot)) = bursts.into_iter().min_by_key(|(_, slot)| slot.units.ilog10()) {
             self.take_tick(tick, slot, &mut draft)?;
         }
-        Ok(draft.has_moved.then_some(draft.due))
+        Ok(draft.has_moved.then_some(Due { lacks_some: self.lacks_some, ..draft.due }))
     }
 
     /// Forgets the ticks that were delivered as far as they were gone through, here or by another broker.
@@ -214,7 +217,7 @@ impl Wheel {
                 && let Some(unit) = units.pop()
             {
                 let record =
-                    if unit.is_recall && !unit.is_far { None } else { self.to_deliver(&unit, draft.due.delivery)? };
+                    if unit.is_recall && !unit.is_far { None } else { self.own_record(&unit, draft.due.delivery)? };
                 let record = record.filter(|record| unit.is_far || !open.cancels(record));
                 draft.add(record.map(|record| DueTimer { record, waits_on: unit.is_far }));
                 below = unit.offset + 1;
@@ -226,7 +229,7 @@ impl Wheel {
     }
 
     fn go_through(&mut self, open: &mut OpenTick, draft: &mut Draft) -> Result<(), Error> {
-        open.next = open.next.filter(|next| self.log.has(*next));
+        open.next = open.next.filter(|next| *next >= self.log.start());
         while draft.units_left > 0
             && let Some(place) = open.next
         {
@@ -271,7 +274,7 @@ impl Wheel {
                 break;
             }
             if !draft.due.progress.covers(unit.tick, unit.offset) {
-                draft.add(self.to_deliver(&unit, Delivery::Append)?.map(|record| DueTimer { record, waits_on: true }));
+                draft.add(self.own_record(&unit, Delivery::Append)?.map(|record| DueTimer { record, waits_on: true }));
             }
             (place, below, draft.units_left) = (self.log.after(place), unit.offset + 1, draft.units_left - 1);
         }
@@ -280,7 +283,7 @@ impl Wheel {
     }
 
     /// The record of a timer, unless it is another broker's to deliver. What POP keeps in timers speaks of this broker's queues and never escapes.
-    fn to_deliver(&self, unit: &Unit, delivery: Delivery) -> Result<Option<Bytes>, Error> {
+    fn own_record(&mut self, unit: &Unit, delivery: Delivery) -> Result<Option<Bytes>, Error> {
         let stays = |record: &[u8]| {
             let topic =
                 RecordView::parse(record, BodyCrc::Trust).ok().and_then(|record| record.property(key::REAL_TOPIC));
@@ -288,17 +291,22 @@ impl Wheel {
         };
         Ok(self.record_of(unit)?.filter(|record| match delivery {
             Delivery::Append => !self.escaped.covers(unit) || stays(record),
-            Delivery::Escape => !stays(record),
+            Delivery::Escape if stays(record) => {
+                self.leaves_out();
+                false
+            }
+            Delivery::Escape => true,
         }))
     }
 
-    fn record_of(&self, unit: &Unit) -> Result<Option<Bytes>, Error> {
+    fn record_of(&mut self, unit: &Unit) -> Result<Option<Bytes>, Error> {
         let record = match self.view.shared.log.read(unit.physical, unit.size as usize, Patience::MayBlock) {
             Err(ReadError::Failed(error)) => return Err(error),
             read => read.ok().flatten().filter(|record| damage::is_readable(record, unit.physical, true)),
         };
         if record.is_none() && !self.done.covers(unit.tick, unit.offset) {
-            tracing::error!(position = %unit.physical, "a timer is lost: its record is damaged or deleted");
+            tracing::error!(position = %unit.physical, "the record of a timer is damaged or deleted");
+            self.lacks_some = true;
         }
         Ok(record)
     }

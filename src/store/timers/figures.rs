@@ -12,6 +12,8 @@ use crate::store::view::View;
 
 /// Timers are counted by how soon they are due: between one of these and the one before it (Java: `TimerMetrics.timerDist`).
 pub const BOUNDS_SECONDS: [i64; 8] = [5, 60, 300, 900, 3_600, 14_400, 28_800, 86_400];
+/// Upper bounds by which the delays of timers are counted.
+pub const DELAY_BOUNDS_SECONDS: [u64; 6] = [60, 600, 3_600, 43_200, 86_400, 259_200];
 /// Of more topics, those in which nothing waits are forgotten.
 const TOPICS_MAX: usize = 4_096;
 
@@ -24,6 +26,10 @@ pub struct TopicTimers {
     pub enqueued: u64,
     /// Those that have left it.
     pub dequeued: u64,
+    /// For how long those that entered were to wait, by [`DELAY_BOUNDS_SECONDS`].
+    pub delays: [u64; DELAY_BOUNDS_SECONDS.len() + 1],
+    /// The sum of that, in seconds.
+    pub delays_sum: u64,
 }
 
 /// The wheel when it was last saved, or looked at.
@@ -69,7 +75,12 @@ impl Figures {
     pub(super) fn entered(&mut self, unit: &Unit, is_new: bool) {
         for timers in [&mut self.all, self.topics.entry(unit.topic_hash).or_default()] {
             timers.waiting += weight(unit);
-            timers.enqueued += u64::from(is_new);
+            if is_new {
+                let seconds = unit.tick.slot().since(unit.stored).max(0).unsigned_abs() / 1_000;
+                timers.enqueued += 1;
+                timers.delays[DELAY_BOUNDS_SECONDS.partition_point(|bound| *bound < seconds)] += 1;
+                timers.delays_sum += seconds;
+            }
         }
     }
 

@@ -31,7 +31,7 @@ pub use checkpoint::Heard;
 pub(super) use checkpoint::cut_back;
 pub use due::{Delivery, Due, DueTimer};
 pub(super) use figures::Published;
-pub use figures::{BOUNDS_SECONDS, Figures, TopicTimers};
+pub use figures::{BOUNDS_SECONDS, DELAY_BOUNDS_SECONDS, Figures, TopicTimers};
 pub(super) use owner::{Owner, Step, Stepped};
 pub use progress::Progress;
 pub use torn::{OPENS_BATCH, origin};

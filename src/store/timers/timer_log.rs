@@ -16,6 +16,7 @@ use crate::store::layout;
 use crate::store::open_files::{FileId, OpenFiles};
 use crate::store::shared::Shared;
 
+pub(super) const FOLDER: &str = "timerlog";
 const UNIT: i64 = UNIT_BYTES as i64;
 /// What ends a file.
 const BLANK_BYTES: i64 = 16;
@@ -44,7 +45,7 @@ impl TimerLog {
         file_bytes: i64,
         needed: Range<Place>,
     ) -> Result<TimerLog, Error> {
-        let (files, dir) = (Arc::clone(&shared.files), shared.options.store.root.join("timerlog"));
+        let (files, dir) = (Arc::clone(&shared.files), shared.options.store.root.join(FOLDER));
         let mut log =
             TimerLog { files, dir, file_bytes, saved: needed, unsaved: Vec::new(), window: Default::default() };
         let end = log.saved.end;
@@ -75,9 +76,9 @@ impl TimerLog {
         Place(self.saved.end.0 + self.unsaved.len() as i64)
     }
 
-    /// Whether the file of a unit is still there.
-    pub(super) fn has(&self, place: Place) -> bool {
-        place >= self.saved.start
+    /// The first unit whose file is still there.
+    pub(super) fn start(&self) -> Place {
+        self.saved.start
     }
 
     pub(super) fn has_room(&self) -> bool {

@@ -55,6 +55,8 @@ pub(super) struct Wheel {
     /// That, what was heard, and what has expired.
     pub(super) done: Progress,
     pub(super) escaped: Escaped,
+    /// It has met a timer that is damaged.
+    pub(super) lacks_some: bool,
     /// The oldest unit that may not be done with.
     pub(super) oldest: Place,
     oldest_unit: Option<Unit>,
@@ -108,6 +110,7 @@ impl Wheel {
             open_batch: None,
             done: checkpoint.heard.clone(),
             escaped: Escaped::default(),
+            lacks_some: false,
             oldest: checkpoint.oldest,
             oldest_unit: None,
             finished: Vec::new(),
@@ -173,7 +176,8 @@ impl Wheel {
 
     pub(super) fn hear(&mut self, Heard { mut progress, escaped, version }: Heard) {
         self.escaped.merge(&escaped, self.queue().max);
-        self.checkpoint.java.version = self.checkpoint.java.version.max(version.unwrap_or_default());
+        let own = &mut self.checkpoint.java.version;
+        *own = version.map_or(*own, |version| version.max(*own));
         progress.limit(self.queue().max);
         if self.done.includes(&progress) {
             return;
@@ -186,6 +190,11 @@ impl Wheel {
         self.is_dirty = true;
         // Nothing but the checkpoint remembers what a slave has delivered.
         self.saved_at = self.saved_at.filter(|_| version.is_some());
+    }
+
+    /// This slave leaves a timer to its master. One of Java knows no exceptions, and is not to take its checkpoint at all.
+    pub(super) fn leaves_out(&mut self) {
+        self.checkpoint.java.version.state_version = -1;
     }
 
     /// Whether the last record of progress says less than is known here.
@@ -219,7 +228,8 @@ impl Wheel {
                     }
                     None if entry.physical < self.view.log_range().0 => {}
                     None => {
-                        tracing::error!(position = %entry.physical, "a timer is damaged or has no time, and is passed over")
+                        tracing::error!(position = %entry.physical, "a timer is damaged or has no time, and is passed over");
+                        self.lacks_some |= entry.record.is_none();
                     }
                 }
             }
@@ -361,6 +371,22 @@ impl Wheel {
         if self.finished.is_empty() { self.log.delete_before(self.oldest) } else { Ok(()) }
     }
 
+    /// Keeps Java from timers that were copied forward and whose file is still there.
+    fn mark_copied(&mut self, offsets: std::ops::Range<QueueOffset>) -> Result<(), Error> {
+        let mut place = self.log.start();
+        while !offsets.is_empty() && place < self.log.end() {
+            let unit = self.log.forward(place)?;
+            if unit.offset >= offsets.end {
+                break;
+            }
+            if unit.offset >= offsets.start {
+                self.log.mark_done(place)?;
+            }
+            place = self.log.after(place);
+        }
+        Ok(())
+    }
+
     /// Leaves the files as Java needs them. It knows only whole slots, so in those that are begun it is kept from the timers that were delivered.
     pub(super) fn close(&mut self, disk: &dyn Disk, now: Millis) -> Result<(), Error> {
         if !self.is_loaded() {
@@ -368,10 +394,11 @@ impl Wheel {
         }
         self.save(disk, now)?;
         let everywhere = self.done.below(Tick::new(Millis(i64::MAX), false));
+        self.mark_copied(self.queue().min..everywhere)?;
         for (time, slot) in self.slots.iter() {
             let is_begun =
                 [false, true].into_iter().any(|is_late| self.done.below(Tick::new(*time, is_late)) > everywhere);
-            let mut next = Some(slot.last).filter(|last| is_begun && self.log.has(*last));
+            let mut next = Some(slot.last).filter(|last| is_begun && *last >= self.log.start());
             while let Some(place) = next {
                 let unit = self.log.back(place)?;
                 if self.done.covers(unit.tick, unit.offset) {

@@ -67,12 +67,12 @@ func run(namesrv, topic string, count int) error {
 		return err
 	}
 	defer p.Shutdown()
-	for _, send := range []func(rocketmq.Producer, string, int) error{sendSync, sendAsync, sendOneway, sendBatch} {
+	for _, send := range []func(rocketmq.Producer, string, int) error{sendSync, sendAsync, sendOneway, sendBatch, sendTimed} {
 		if err = send(p, topic, count); err != nil {
 			return err
 		}
 	}
-	return consume(namesrv, topic, 4*count, func() error { return send(p, topic, "a", "again") })
+	return consume(namesrv, topic, 5*count, func() error { return send(p, topic, "a", "again") })
 }
 
 func message(topic, tag, body string) *primitive.Message {
@@ -130,6 +130,17 @@ func sendOneway(p rocketmq.Producer, topic string, count int) error {
 	return nil
 }
 
+func sendTimed(p rocketmq.Producer, topic string, count int) error {
+	for i := 0; i < count; i++ {
+		m := message(topic, "a", fmt.Sprint("timed", i))
+		m.WithProperty("TIMER_DELAY_SEC", "1")
+		if _, err := p.SendSync(context.Background(), m); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 func sendBatch(p rocketmq.Producer, topic string, count int) error {
 	var batch []*primitive.Message
 	for i := 0; i < count; i++ {
@@ -153,6 +164,9 @@ func consume(namesrv, topic string, want int, sendAgain func() error) error {
 		for _, m := range messages {
 			if m.GetProperty("sender") != "go" || m.GetKeys() != "key-"+string(m.Body) {
 				fmt.Println("wrong properties", m)
+			}
+			if m.GetProperty("TIMER_DELAY_SEC") != "" && m.StoreTimestamp < m.BornTimestamp+1000 {
+				fmt.Println("FAIL go a timer is early", m)
 			}
 			if seen.add(string(m.Body)) == 1 && string(m.Body) == "again" {
 				result = consumer.ConsumeRetryLater

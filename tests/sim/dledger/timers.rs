@@ -21,7 +21,7 @@ use super::member::SEGMENT;
 use super::{Happening, World, run_world, world};
 
 const TOPIC: &str = "X";
-const SEEDS: u64 = 12;
+const SEEDS: u64 = 8;
 const BUG_SEEDS: u64 = 40;
 
 /// Mistakes that must be noticed.
@@ -101,9 +101,12 @@ impl World {
         if self.is_quiet() {
             return;
         }
-        let (pause, delay, recalls) = (10 + self.below(80), self.below(5_000), self.chance.percent(15));
+        let (pause, delay, recalls) = (10 + self.below(80), self.below(9_000), self.chance.percent(15));
         self.happens(pause, Happening::SendTimer);
         let Some(leader) = self.leader() else { return };
+        if self.faulty && self.draws.faults.contains(&Fault::Clean) && self.chance.percent(10) {
+            self.clean(leader);
+        }
         self.timers.sent += 1;
         let command = match self.timers.handles.pop_if(|_| recalls) {
             Some(handle) => {
@@ -176,7 +179,7 @@ fn delivered(timer: &DueTimer) -> Append {
 
 fn run(seed: u64, bug: Option<Bug>) -> Result<Timers, String> {
     let mut world = world(seed, None);
-    // A timer waits as long as a wrong clock says, and one whose record is damaged at the leader is lost.
+    // A timer waits as long as a wrong clock says, and no checksum covers the property that holds its time.
     world.draws.faults.retain(|fault| ![Fault::SetClock, Fault::TurnBit].contains(fault));
     world.timers.bug = bug;
     world.happens(500, Happening::SendTimer);

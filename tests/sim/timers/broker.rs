@@ -90,13 +90,19 @@ impl Broker {
         self.came.truncate(usize::try_from(self.view().queue_range(TOPIC, QueueId(0)).max.0).unwrap());
     }
 
-    /// One turn, and all that it asks for.
-    pub fn turn(&mut self) {
+    /// One turn, of whose wishes nothing is done.
+    pub fn turn_before_crash(&mut self) -> Wishes {
         let mut wishes = Wishes::new(self.view());
         self.disk.set_now(self.now.wall.0);
         self.machine.turn(self.now, 1, &mut self.inputs, &mut wishes);
         assert_eq!(self.machine.take_failure(), None);
         self.consume();
+        wishes
+    }
+
+    /// One turn, and all that it asks for.
+    pub fn turn(&mut self) {
+        let mut wishes = self.turn_before_crash();
         self.replies.append(&mut wishes.replies);
         for job in wishes.jobs {
             self.inputs.push(Input::Job(job.run(&self.disk)));

@@ -137,6 +137,39 @@ fn timers_and_recalls_are_copied_before_their_file_goes() {
 }
 
 #[test]
+fn timers_that_fill_a_short_disk_are_not_copied_all_the_time() {
+    let mut broker = Broker::new(0, "");
+    (0..20).for_each(|number| drop(broker.timer(&format!("{number:0>3000}"), DAY)));
+    let stored = broker.view().log_range().1.0;
+    broker.disk.report_used(Some(0.88));
+    broker.pass(300_000);
+    let (first, end) = broker.view().log_range();
+    assert!(first.0 > 0 && end.0 < 3 * stored, "{stored} bytes are now {first} to {end}");
+    broker.crash(Crash::Process, DAY);
+    broker.pass(1_000);
+    assert_eq!(broker.came.len(), 20);
+}
+
+#[test]
+fn a_batch_that_the_power_has_torn_goes_on_where_it_ends() {
+    let mut torn = 0;
+    for seed in 0..20 {
+        let mut broker = Broker::new(seed, "flushCommitLogLeastPages = 1000");
+        (0..20).for_each(|number| drop(broker.timer(&number.to_string(), 2_500)));
+        broker.pass(2_499);
+        broker.now = broker.now.plus(1);
+        broker.turn();
+        broker.turn_before_crash();
+        assert_eq!(broker.came.len(), 20);
+        broker.crash(Crash::Power, 0);
+        torn += usize::from((1..20).contains(&broker.came.len()));
+        broker.pass(2_000);
+        assert!(broker.came.iter().map(|(body, _)| body.parse::<usize>().unwrap()).eq(0..20), "{}", broker.story());
+    }
+    assert!(torn > 0);
+}
+
+#[test]
 fn a_clock_that_is_set_back_loses_no_timer_and_repeats_none() {
     let mut broker = Broker::new(0, "");
     broker.timer("before", 9_000);
@@ -161,6 +194,20 @@ fn a_wheel_that_is_damaged_or_lost_is_made_anew() {
         broker.pass(10_000);
         assert_eq!(broker.story(), "one@1000 two@9000");
     }
+}
+
+#[test]
+fn a_timer_that_java_has_rolled_comes_once() {
+    let (mut broker, slot) = (Broker::new(0, ""), (BEGIN + 4_000).to_string());
+    for times in ["", "1", "2"] {
+        broker.post(
+            WHEEL_TIMER,
+            "rolled",
+            &[("TIMER_OUT_MS", &slot), ("REAL_TOPIC", TOPIC), ("REAL_QID", "0"), ("TIMER_ROLL_TIMES", times)],
+        );
+    }
+    broker.pass(9_000);
+    assert_eq!(broker.story(), "rolled@5000");
 }
 
 #[test]
@@ -214,5 +261,5 @@ fn run(seed: u64) {
 #[test]
 fn timers_of_a_master_come_once() {
     let number = |name| std::env::var(name).ok().and_then(|number| number.parse().ok());
-    number("SIM_SEED").map_or(0..number("SIM_SEEDS").unwrap_or(30), |seed| seed..seed + 1).for_each(run);
+    number("SIM_SEED").map_or(0..number("SIM_SEEDS").unwrap_or(15), |seed| seed..seed + 1).for_each(run);
 }

@@ -39,6 +39,7 @@ public final class Scenarios {
         Lite.register(this);
         Sql92.register(this);
         Delay.register(this);
+        Timer.register(this);
         Query.register(this);
         Offsets.register(this);
         Admin.register(this);

@@ -1,0 +1,14 @@
+//! `cargo +nightly fuzz run timer`: any bytes are refused as a recall handle and as progress of timers, or mean the same when they are written again.
+#![no_main]
+
+use libfuzzer_sys::fuzz_target;
+use mqcontainer::protocol::recall::RecallHandle;
+use mqcontainer::store::timers::{Heard, Progress};
+
+fuzz_target!(|bytes: &[u8]| {
+    if let Ok(handle) = RecallHandle::decode(&String::from_utf8_lossy(bytes)) {
+        assert_eq!(RecallHandle::decode(&handle.encode()), Ok(handle));
+    }
+    assert!(Progress::decode(bytes).is_none_or(|progress| progress.encode() == bytes));
+    assert!(Heard::decode(bytes).is_none() || bytes.len() >= 56);
+});

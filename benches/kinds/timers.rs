@@ -1,0 +1,166 @@
+//! What timers cost while they wait: a broker with millions of them, spread over three days, beside one with as many ordinary messages. Then how late
+//! others come among those, alone and during a burst.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use bytes::{Bytes, BytesMut};
+use mqcontainer::protocol::body::route::ClusterInfo;
+use mqcontainer::protocol::codes::{request, response};
+use mqcontainer::protocol::command::{Command, FLAG_ONEWAY};
+use mqcontainer::protocol::topic_name::WHEEL_TIMER;
+use mqcontainer::protocol::{frame, json};
+
+use crate::harness::deployment::Deployment;
+use crate::harness::figures::show;
+
+/// The timers that wait are due in each of these seconds.
+const SECONDS: std::ops::Range<u32> = 3_600..259_200;
+/// A prime: neighbours in the log are far apart in time.
+const STRIDE: u32 = 7_919;
+/// One send in so many is waited for.
+const WINDOW: usize = 500;
+const IDLE: Duration = Duration::from_secs(15);
+const POLL: Duration = Duration::from_millis(5);
+
+pub fn measure(count: u32, deploy: impl Fn() -> Deployment) {
+    load(&mut deploy(), "ordinary messages", count, ("waiting", "SOME_OTHER_NAME"));
+    let mut deployment = deploy();
+    load(&mut deployment, "timers", count, (WHEEL_TIMER, "TIMER_DELAY_SEC"));
+    let mut broker = Connection::to_broker(&deployment);
+    let late = (0..20).map(|number| broker.probe(37 * number + 20).0).max().unwrap();
+    println!("20 timers among those came at most {late} ms late");
+    burst(&deployment, &mut broker, count / 10);
+}
+
+fn load(deployment: &mut Deployment, name: &str, count: u32, (stored_in, property): (&str, &str)) {
+    let delay = |number: u32| SECONDS.start + number * STRIDE % (SECONDS.end - SECONDS.start);
+    let frames: Vec<Bytes> = SECONDS.map(|number| oneway(send("waiting", property, delay(number).into()))).collect();
+    let mut broker = Connection::to_broker(deployment);
+    broker.pour(frames.iter().cycle().take(count as usize));
+    assert_eq!(broker.stored(stored_in), count);
+    // It comes when all before it are in the wheel.
+    broker.probe(100);
+    let (micros, loaded) = (deployment.usage().cpu.as_secs_f64() * 1e6 / f64::from(count), deployment.memory_mib());
+    println!("{count} {name}: {} us of server CPU each, then {} MiB", show(micros), show(loaded));
+    deployment.stop_brokers();
+    deployment.start_brokers();
+    let (late, _) = Connection::to_broker(deployment).probe(100);
+    let (cpu, idle) = (deployment.usage().cpu, deployment.idle(IDLE));
+    println!(
+        "  started again: serves after {:.2?}, first timer {late} ms late, {cpu:.2?} of CPU until then; idle {} MiB, {} % of a core",
+        deployment.ready,
+        show(idle.memory_mib),
+        show(idle.cpu_percent)
+    );
+}
+
+fn burst(deployment: &Deployment, broker: &mut Connection, count: u32) {
+    let due = (now() + 3_000 + i64::from(count) / 25) / 1_000 * 1_000;
+    broker.pour(std::iter::repeat_n(&oneway(send("burst", "TIMER_DELIVER_MS", due)), count as usize));
+    std::thread::sleep(Duration::from_millis(u64::try_from(due - now()).expect("the burst is sent before it is due")));
+    let (cpu, mut late, mut slowest, mut memory) = (deployment.usage().cpu, 0, Duration::ZERO, 0_f64);
+    while broker.stored("burst") < count {
+        let probed = broker.probe(100);
+        (late, slowest, memory) = (late.max(probed.0), slowest.max(probed.1), memory.max(deployment.memory_mib()));
+    }
+    let micros = (deployment.usage().cpu - cpu).as_secs_f64() * 1e6 / f64::from(count);
+    println!(
+        "{count} due at once came within {} ms, {} us each, {} MiB; meanwhile timers were at most {late} ms late, requests took at most {slowest:.0?}",
+        now() - due,
+        show(micros),
+        show(memory)
+    );
+}
+
+fn now() -> i64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis().try_into().unwrap()
+}
+
+fn command(code: i32, fields: &[(&str, &str)]) -> Command {
+    let mut command = Command { code, ..Command::default() };
+    fields.iter().for_each(|(name, value)| command.ext.set_text(name, value));
+    command
+}
+
+/// A message of 16 bytes for queue 0.
+fn send(topic: &str, property: &str, value: i64) -> Command {
+    let properties = format!("{property}\u{1}{value}");
+    let fields = [
+        ("a", "bench"),
+        ("b", topic),
+        ("c", "TBW102"),
+        ("d", "1"),
+        ("e", "0"),
+        ("f", "0"),
+        ("g", "1"),
+        ("h", "0"),
+        ("i", &properties),
+    ];
+    Command { body: Bytes::from_static(&[b'x'; 16]).into(), ..command(request::SEND_MESSAGE_V2, &fields) }
+}
+
+fn oneway(command: Command) -> Bytes {
+    frame::encode_to_bytes(&Command { flag: FLAG_ONEWAY, ..command })
+}
+
+/// A bare socket, to which frames are written that were made beforehand.
+struct Connection(TcpStream, BytesMut);
+
+impl Connection {
+    fn to(address: &str) -> Connection {
+        let stream = TcpStream::connect(address).unwrap();
+        stream.set_nodelay(true).unwrap();
+        Connection(stream, BytesMut::new())
+    }
+
+    fn to_broker(deployment: &Deployment) -> Connection {
+        let answer = Connection::to(&deployment.namesrv).call(&command(request::GET_BROKER_CLUSTER_INFO, &[]));
+        let info: ClusterInfo = json::from_java(&answer.body.to_bytes()).unwrap();
+        Connection::to(&info.broker_addr_table.values().next().unwrap().broker_addrs[&0])
+    }
+
+    fn call(&mut self, command: &Command) -> Command {
+        self.0.write_all(&frame::encode_to_bytes(command)).unwrap();
+        let mut buffer = [0; 4096];
+        loop {
+            if let Some(answer) = frame::decode(&mut self.1).unwrap() {
+                assert_eq!(answer.code, response::SUCCESS, "{:?}", answer.remark);
+                return answer;
+            }
+            let read = self.0.read(&mut buffer).unwrap();
+            assert!(read > 0, "the server has closed the connection");
+            self.1.extend_from_slice(&buffer[..read]);
+        }
+    }
+
+    fn pour<'f>(&mut self, frames: impl Iterator<Item = &'f Bytes>) {
+        let mut frames = frames.map(|frame| &frame[..]).peekable();
+        while frames.peek().is_some() {
+            self.0.write_all(&frames.by_ref().take(WINDOW).collect::<Vec<_>>().concat()).unwrap();
+            self.call(&send("pace", "TAGS", 0));
+        }
+    }
+
+    fn stored(&mut self, topic: &str) -> u32 {
+        let answer = self.call(&command(request::GET_MAX_OFFSET, &[("topic", topic), ("queueId", "0")]));
+        answer.ext.get("offset").unwrap().parse().unwrap()
+    }
+
+    /// Sends a timer and waits for it: by how many milliseconds it is late, and the slowest request meanwhile.
+    fn probe(&mut self, delay: i64) -> (i64, Duration) {
+        let (before, due, mut slowest) = (self.stored("probe"), now() + delay, Duration::ZERO);
+        self.call(&send("probe", "TIMER_DELAY_MS", delay));
+        loop {
+            let asked = Instant::now();
+            let has_come = self.stored("probe") > before;
+            slowest = slowest.max(asked.elapsed());
+            if has_come {
+                assert!(now() >= due, "a timer has come early");
+                return (now() - due, slowest);
+            }
+            std::thread::sleep(POLL);
+        }
+    }
+}
