@@ -9,7 +9,7 @@ use bytes::Bytes;
 use h2::server::SendResponse;
 use h2::{RecvStream, SendStream};
 use http::header::CONTENT_TYPE;
-use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, Uri};
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use prost::Message;
 use tokio::time::timeout;
 
@@ -41,13 +41,13 @@ pub(in crate::proxy) struct Call {
     pub responses: Responses,
 }
 
-/// What the head of a call says.
+/// What the head of a call says. Copied, or a stream would keep the buffer that it came in.
 pub(in crate::proxy) struct Caller {
     pub peer: Arc<Peer>,
-    pub uri: Uri,
+    pub authority: Box<str>,
     pub(super) began: Duration,
     timeout: Option<Duration>,
-    id: Option<HeaderValue>,
+    id: Box<str>,
     language: u8,
 }
 
@@ -83,15 +83,15 @@ pub(in crate::proxy) enum Failure {
 impl Call {
     pub(super) fn new(peer: &Arc<Peer>, request: Request<RecvStream>, respond: SendResponse<Bytes>) -> Box<Call> {
         let (head, stream) = request.into_parts();
-        let text = |name| head.headers.get(name).and_then(|value| value.to_str().ok());
+        let text = |name| head.headers.get(name).and_then(|value| str::from_utf8(value.as_bytes()).ok());
         Box::new(Call {
             caller: Caller {
                 peer: Arc::clone(peer),
                 began: peer.shared.steady(),
                 timeout: text("grpc-timeout").and_then(frames::timeout),
-                id: head.headers.get("x-mq-client-id").cloned(),
+                id: text("x-mq-client-id").unwrap_or_default().trim().into(),
                 language: text("x-mq-language").map_or(language::OTHER, language::number),
-                uri: head.uri,
+                authority: head.uri.authority().map_or("", |authority| authority.as_str()).into(),
             },
             requests: Requests { stream, frames: Frames::default(), received: 0, charge: peer.requests.charge() },
             responses: Responses { respond, stream: None, peer: Arc::clone(peer), has_ended: false },
@@ -105,7 +105,7 @@ impl Caller {
     }
 
     pub fn id(&self) -> Result<&str, Error> {
-        let id = self.id.as_ref().and_then(|id| str::from_utf8(id.as_bytes()).ok()).unwrap_or_default().trim();
+        let id = &*self.id;
         require!(
             (1..=CLIENT_ID_MAX).contains(&id.len()),
             ClientIdRequired,

@@ -3,8 +3,14 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
+use bytes::Bytes;
+use h2::RecvStream;
+use h2::server::SendResponse;
+use http::Request;
+
 use super::call::{REQUEST_MAX, SMALL, decode};
 use super::frames::fields;
+use super::port::Peer;
 use super::{Call, Failure, health, reflection};
 use crate::env::TaskKind;
 use crate::proxy::api::{self, Code};
@@ -64,14 +70,16 @@ const METHODS: &[(&str, &str, Handler)] = &[
 ];
 
 /// Gives a call a task of its own.
-pub(super) fn start(mut call: Box<Call>) {
-    let peer = Arc::clone(&call.caller.peer);
+pub(super) fn start(peer: &Arc<Peer>, request: Request<RecvStream>, respond: SendResponse<Bytes>) {
+    let path = request.uri().path();
+    let named = path.trim_start_matches('/').split_once('/');
+    let found = METHODS.iter().find(|(service, method, _)| named == Some((service, method)));
+    let found = found.ok_or_else(|| Failure::Unimplemented(format!("{path} is not served")));
+    let mut call = Call::new(peer, request, respond);
     peer.shared.spawn(TaskKind::Proxy, async move {
-        let path = call.caller.uri.path();
-        let named = path.trim_start_matches('/').split_once('/');
-        let (method, outcome) = match METHODS.iter().find(|(service, method, _)| named == Some((service, method))) {
-            Some((_, method, serve)) => (*method, serve(&mut call).await),
-            None => ("unknown", Err(Failure::Unimplemented(format!("{path} is not served")))),
+        let (method, outcome) = match found {
+            Ok((_, method, serve)) => (*method, serve(&mut call).await),
+            Err(failure) => ("unknown", Err(failure)),
         };
         let code = outcome.as_ref().map_or_else(|failure| failure.status().1, Code::as_str_name);
         let shared = call.caller.shared();

@@ -12,7 +12,7 @@ use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
-use super::{Call, methods};
+use super::methods;
 use crate::env::{Acceptor, Arrival, Stream, TaskKind};
 use crate::proxy::Shared;
 use crate::proxy::budget::Account;
@@ -94,16 +94,18 @@ async fn serve(shared: Arc<Shared>, stream: Stream) {
 
 type Connection = h2::server::Connection<Stream, Bytes>;
 
-async fn handshake(shared: &Shared, stream: Stream) -> Option<Connection> {
+async fn handshake(shared: &Shared, stream: Stream) -> Option<Box<Connection>> {
     let handshake = h2::server::Builder::new()
         .max_concurrent_streams(shared.options.calls_per_connection)
         .initial_window_size(WINDOW)
         .initial_connection_window_size(WINDOW)
         .max_header_list_size(HEADERS_MAX)
+        // Each call has a new id and date, which would fill the table and keep 10 KiB of an idle connection.
+        .header_table_size(0)
         .handshake(stream);
     tokio::select! {
         () = shared.env.tasks.cancelled() => None,
-        done = timeout(HANDSHAKE_PATIENCE, handshake) => done.ok()?.ok(),
+        done = timeout(HANDSHAKE_PATIENCE, handshake) => done.ok()?.ok().map(Box::new),
     }
 }
 
@@ -122,7 +124,7 @@ async fn take_calls(peer: &Arc<Peer>, connection: &mut Connection) -> Result<(),
                 was_used = true;
                 // The work of a call goes on when its client has cancelled it, which HTTP/2 does not count.
                 match open_calls() / 2 < options.calls_per_connection as usize {
-                    true => methods::start(Call::new(peer, request, respond)),
+                    true => methods::start(peer, request, respond),
                     false => respond.send_reset(h2::Reason::REFUSED_STREAM),
                 }
                 continue;

@@ -43,7 +43,7 @@ async fn converse(Call { caller, requests, responses }: &mut Call, session: &Arc
         let told = async {
             let told = waiting.recv().await;
             if told.is_none() {
-                tokio::time::sleep(GOODBYE_PATIENCE).await;
+                Box::pin(tokio::time::sleep(GOODBYE_PATIENCE)).await;
             }
             told.ok_or_else(|| Failure::Unavailable("the session has ended".to_owned()))
         };
@@ -52,7 +52,7 @@ async fn converse(Call { caller, requests, responses }: &mut Call, session: &Arc
                 Some(said) => Box::pin(hear(caller, session, said, responses)).await?,
                 None => return Ok(Code::Ok),
             },
-            told = told => responses.write(told?).await?,
+            told = told => Box::pin(responses.write(*told?)).await?,
             () = caller.shared().env.tasks.cancelled() => return Err(Failure::stopping()),
         }
     }

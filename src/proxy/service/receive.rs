@@ -113,7 +113,7 @@ impl<'a> Poll<'a> {
         ];
         let route = shared.routes.topic(topic).await?;
         let broker = queue.and_then(|queue| queue.broker.as_ref()).map_or("", |broker| &broker.name);
-        let master = route.to_read(broker).cloned().ok_or_else(|| no_queue(shared, topic, "readable"))?;
+        let mut master = route.to_read(broker).ok_or_else(|| no_queue(shared, topic, "readable"))?;
         let group = catalogue::group(shared, group_name, Some(&route), AGE).await?;
         let (is_lite, held) = (group.lite_parent().is_some(), session.leased());
         if is_lite {
@@ -131,9 +131,15 @@ impl<'a> Poll<'a> {
             "the client has not read the messages that it got"
         );
         session.observe(Some(group_name), is_lite, &wanted);
-        let wait = wait(&shared.options, request.long_polling_timeout, caller.time_left())?;
+        let mut wait = wait(&shared.options, request.long_polling_timeout, caller.time_left())?;
+        if is_lite && !request.auto_renew {
+            // Such clients always name the first broker, and their lite topics may be on any.
+            let brokers = route.readable().count();
+            master = route.readable().nth(session.next_turn() % brokers).map_or(master, |share| &share.master);
+            wait /= brokers as u32;
+        }
         let invisible_time = asked.unwrap_or(i64::from(group.0.consume_timeout_minute.max(1)) * 60_000);
-        let topic = resource.unwrap_or_default();
+        let (topic, master) = (resource.unwrap_or_default(), master.clone());
         Ok(Poll { caller, request, session, topic, wanted, group, master, wait, invisible_time, _places: places })
     }
 

@@ -87,7 +87,7 @@ fn endpoints(caller: &Caller, used: Option<&Endpoints>) -> Result<Endpoints, Err
     let mut endpoints = used
         .filter(|used| !used.addresses.is_empty())
         .cloned()
-        .or_else(|| endpoints_at(caller.uri.authority()?.as_str()))
+        .or_else(|| endpoints_at(&caller.authority))
         .or_else(|| endpoints_at(&caller.peer.local.to_string()))
         .unwrap_or_default();
     let fits = endpoints.addresses.len() <= ADDRESSES_MAX

@@ -100,6 +100,7 @@ impl Session {
         let interest = &mut state.interest;
         if interest.topics.iter().all(|known| known.topic != used.topic) && interest.has_room() {
             (interest.group, interest.is_lite) = (group.map(str::to_owned), is_lite);
+            interest.topics.reserve_exact(1);
             interest.topics.push(used.clone());
             state.announce_at = Duration::ZERO;
         }

@@ -59,11 +59,13 @@ struct State {
     announce_at: Duration,
     is_announcing: bool,
     leases: leases::Leases,
+    turns: usize,
 }
 
 /// The way into a telemetry stream.
 pub(super) struct Outlet {
-    pub(super) frames: mpsc::Sender<Bytes>,
+    /// Boxed, as an empty channel has room for 32.
+    pub(super) frames: mpsc::Sender<Box<Bytes>>,
     pub(super) account: Arc<Account>,
 }
 
@@ -113,6 +115,13 @@ impl Session {
 
     pub(super) fn has_ended(&self) -> bool {
         self.state().has_ended
+    }
+
+    /// One more than the last time.
+    pub(super) fn next_turn(&self) -> usize {
+        let mut state = self.state();
+        state.turns = state.turns.wrapping_add(1);
+        state.turns
     }
 
     pub(super) fn open_stream(&self) -> Presence<'_> {

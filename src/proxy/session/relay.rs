@@ -134,7 +134,7 @@ impl Session {
         let frame = framed(&TelemetryCommand { status: Some(Code::Ok.into()), command: Some(told) });
         let mut state = self.state();
         let Some(outlet) = state.outlet() else { return };
-        let is_told = outlet.account.hold(frame).is_ok_and(|frame| outlet.frames.try_send(frame).is_ok());
+        let is_told = outlet.account.hold(frame).is_ok_and(|frame| outlet.frames.try_send(frame.into()).is_ok());
         if is_told && state.questions.len() < QUESTIONS_MAX {
             state.questions.extend(question);
         }

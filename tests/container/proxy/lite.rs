@@ -5,9 +5,8 @@ use mqcontainer::proxy::api::*;
 use super::client::*;
 use super::*;
 
-async fn lite_cluster(proxy_keys: &str) -> Cluster {
-    let cluster =
-        Cluster::start(1, "enableLmq = true\nenableMultiDispatch = true", &format!("{ANY_WAIT}{proxy_keys}")).await;
+async fn lite_cluster(brokers: usize, proxy_keys: &str) -> Cluster {
+    let cluster = Cluster::start(brokers, "", &format!("{ANY_WAIT}{proxy_keys}")).await;
     cluster.topic(TOPIC, "LITE", 1, 6).await;
     let attributes =
         serde_json::json!({ "+lite.bind.topic": TOPIC, "+lite.sub.model": "Exclusive", "+lite.sub.client.quota": "2" });
@@ -31,7 +30,7 @@ fn lite(name: &str, body: &str) -> Message {
 
 #[tokio::test]
 async fn a_lite_topic_goes_to_its_subscriber_until_another_takes_it() {
-    let cluster = lite_cluster("").await;
+    let cluster = lite_cluster(1, "").await;
     let remote = cluster.proxy("").await;
     let (first, second) = (cluster.client("first").await, Client::connect(&remote, "second").await);
     let (mut telemetry, _) = first.introduce(consumer(ClientType::LitePushConsumer)).await;
@@ -61,7 +60,7 @@ async fn a_lite_topic_goes_to_its_subscriber_until_another_takes_it() {
 
 #[tokio::test]
 async fn lite_consumers_are_held_to_their_group() {
-    let cluster = lite_cluster("maxLiteRenewNumPerChannel = 0").await;
+    let cluster = lite_cluster(1, "maxLiteRenewNumPerChannel = 0").await;
     cluster.topic("other", "LITE", 1, 6).await;
     let client = cluster.client("c").await;
     assert_eq!(client.introduce(consumer(ClientType::PushConsumer)).await.0.status().await, "3");
@@ -76,4 +75,14 @@ async fn lite_consumers_are_held_to_their_group() {
     client.send(lite("a", "m")).await;
     client.next(&push()).await;
     assert_eq!(client.receive(&push()).await.0, Code::Forbidden);
+}
+
+#[tokio::test]
+async fn a_lite_simple_consumer_reads_all_brokers_whichever_it_names() {
+    let cluster = lite_cluster(2, "grpcClientConsumerMaxLongPollingTimeoutMillis = 200").await;
+    let (client, mut poll) = (cluster.client("c").await, simple(HOUR));
+    assert_eq!(client.code("SyncLiteSubscription", &subscription(&["a"])).await, Code::Ok);
+    client.send(lite("a", "m")).await;
+    poll.message_queue.get_or_insert_default().broker.get_or_insert_default().name = "b1".into();
+    assert_eq!(system(&client.next(&poll).await).store_host, cluster.brokers[0]);
 }
