@@ -9,13 +9,14 @@ use super::StartError;
 use super::status::role_word;
 use crate::config;
 use crate::controller::{self, Appends, COMMIT_BOUNDS_MILLIS, GroupStatus, Status};
-use crate::dispatch::{Admission, AdmissionLimits, Dispatch, LATENCY_BOUNDS_MICROS, Opened};
+use crate::dispatch::{self, Admission, AdmissionLimits, Dispatch, LATENCY_BOUNDS_MICROS, Opened};
 use crate::env::Env;
 use crate::observe::catalogue::{self as series, Family};
 use crate::observe::exposition::{Buckets, Exposition, Source, count};
 use crate::protocol::codes::response;
 use crate::protocol::requests::Port;
 use crate::raft::Role;
+use crate::remoting;
 
 /// Owner of its port.
 pub(super) const OWNER: &str = "controller";
@@ -34,9 +35,12 @@ impl Controller {
         env: &Env,
         dispatch: &Dispatch,
     ) -> Result<(Controller, Opened), StartError> {
+        let address = SocketAddr::new(config.bind, config.port());
+        // A Java Controller that still runs holds nothing but its port, and its log must not be taken over yet.
+        let taken = |source| dispatch::Error::Bind { owner: OWNER.into(), address, source };
+        drop(remoting::bind(address, remoting::BACKLOG).map_err(taken)?);
         let handle = controller::start(config, env, dispatch.transport()).await?;
         let admission = Admission::new(Port::Controller, AdmissionLimits::default(), Arc::clone(&env.clock));
-        let address = SocketAddr::new(config.bind, config.port());
         let port = dispatch.open(&OWNER.into(), address, Some(&admission), Arc::new(handle.clone()))?;
         Ok((Controller { handle, config: Arc::new(config.clone()), admission }, port))
     }
@@ -123,8 +127,8 @@ impl Labelled<'_> {
         }
     }
 
-    fn histogram(&mut self, family: &'static Family, label: &str, buckets: Buckets<'_, u64>) {
-        self.page.histogram(family, None, &[self.base.as_slice(), &[label]].concat(), buckets);
+    fn histogram(&mut self, family: &'static Family, labels: &[&str], buckets: Buckets<'_, u64>) {
+        self.page.histogram(family, None, &[&self.base, labels].concat(), buckets);
     }
 
     fn add_group(&mut self, group: &GroupStatus) {
@@ -141,7 +145,7 @@ impl Labelled<'_> {
         self.add(&series::CONTROLLER_APPENDS, &["append", "failed"], appends.abandoned);
         let bounds = COMMIT_BOUNDS_MILLIS.map(|millis| millis * 1_000);
         let buckets = Buckets { bounds: &bounds, counts: &appends.committed, sum: count(appends.millis * 1_000) };
-        self.histogram(&series::CONTROLLER_APPEND_LATENCY, "append", buckets);
+        self.histogram(&series::CONTROLLER_APPEND_LATENCY, &["append", "success"], buckets);
     }
 
     fn add_requests(&mut self, admission: &Admission) {
@@ -165,7 +169,7 @@ impl Labelled<'_> {
             self.add(&series::CONTROLLER_REQUESTS, &[&name, "success"], counts.iter().sum::<u64>() - failed);
             self.add(&series::CONTROLLER_REQUESTS, &[&name, "failed"], failed);
             let buckets = Buckets { bounds: &LATENCY_BOUNDS_MICROS, counts: &counts, sum: count(micros) };
-            self.histogram(&series::CONTROLLER_REQUEST_LATENCY, &name, buckets);
+            self.histogram(&series::CONTROLLER_REQUEST_LATENCY, &[&name], buckets);
         }
     }
 }

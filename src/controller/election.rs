@@ -10,14 +10,11 @@
 use std::cmp::Reverse;
 
 use super::error::Error;
-use super::groups::{Group, Master};
+use super::groups::{Group, LEASE_MILLIS_MAX, Master};
 use super::liveness::{Contact, Heartbeat, Tenure, Watch};
 use crate::protocol::command::Command;
 use crate::protocol::headers::lease::LeaseResponse;
 use crate::protocol::ids::{BrokerId, Moment};
-
-/// The longest lease, however long a master may be silent.
-const LEASE_MILLIS_MAX: i64 = 10_000;
 
 /// How long the first election among older logs waits for the longest of them.
 const GATHERING_MILLIS: i64 = 3_000;
@@ -52,7 +49,10 @@ impl Election<'_> {
         let Some(master) = self.group.master else { return self.fill_vacancy() };
         let is_unfit = |id| self.watch.heard.get(&id).is_some_and(|heard| heard.says(|report| report.unfit));
         let has_fitter = is_unfit(master.id) && self.best_in_sync().is_some_and(|other| !is_unfit(other));
-        self.watch.tenure.hands_over = self.watch.tenure.is_asked_to_go || has_fitter;
+        // One of ours that Java's Controller has elected gets no lease before it is elected again.
+        let lacks_lease =
+            master.life.is_none() && self.watch.heard.get(&master.id).is_some_and(|heard| heard.report.is_some());
+        self.watch.tenure.hands_over = self.watch.tenure.is_asked_to_go || has_fitter || lacks_lease;
         let (due, why) = match self.has_left(master) {
             Some(why) => (self.at.now, why),
             None if self.watch.tenure.hands_over => (self.lease_end(master), "the master was to hand over"),

@@ -29,6 +29,14 @@ pub enum OpenError {
         /// What is wrong.
         reason: String,
     },
+    /// What a Java Controller has left cannot be read.
+    #[error("{}, the log of Java's Controller: {source}; move it away, and this one copies what the others of its group have", path.display())]
+    JavaLog {
+        /// The folder of its files.
+        path: PathBuf,
+        /// What is wrong.
+        source: io::Error,
+    },
     /// The group was founded with other members.
     #[error("{} is of a group of {members}: controllerDLegerPeers may give them other addresses, but not name other members", path.display())]
     OtherMembers {

@@ -16,6 +16,9 @@ pub(super) const REPLICAS_MAX: usize = 256;
 /// Bytes of a name, an address or a check code.
 const TEXT_BYTES_MAX: usize = 300;
 
+/// The longest lease, however long a master may be silent.
+pub(super) const LEASE_MILLIS_MAX: i64 = 10_000;
+
 /// By broker name.
 pub(super) type Groups = OrderedMap<String, Group>;
 
@@ -66,6 +69,11 @@ impl Group {
 
     pub(super) fn master_address(&self) -> Option<&str> {
         self.replica(self.master_id()?).map(|replica| replica.address.as_str())
+    }
+
+    pub(super) fn add(&mut self, replica: Replica) {
+        self.last_id = self.last_id.max(replica.id);
+        self.replicas.insert(self.replicas.partition_point(|other| other.id < replica.id), replica);
     }
 
     pub(super) fn set_in_sync(&mut self, ids: Vec<i64>) {

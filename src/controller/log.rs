@@ -68,19 +68,14 @@ impl Log {
         now: Moment,
         seed: u64,
     ) -> Result<Log, OpenError> {
-        let membership = Membership::first(config.peers.iter().map(|peer| MemberId(peer.member)));
+        let first = first_hard_state(config);
         let (hard, newest, groups) = match file {
             Some(file) => {
                 Snapshot::from_file(file).map_err(|reason| OpenError::Damaged { path: config.file(), reason })?
             }
-            None => {
-                // It may have been a member before, with another disk.
-                let hard =
-                    HardState { membership: membership.clone(), doubt: Some(Doubt::Anything), ..HardState::default() };
-                (hard, Snapshot::new(LogEnd::default(), &Groups::new()), Groups::new())
-            }
+            None => (first.clone(), Snapshot::new(LogEnd::default(), &Groups::new()), Groups::new()),
         };
-        if hard.membership.voters != membership.voters {
+        if hard.membership.voters != first.membership.voters {
             let members: Vec<String> = hard.membership.voters.iter().map(ToString::to_string).collect();
             return Err(OpenError::OtherMembers { path: config.file(), members: members.join(", ") });
         }
@@ -316,6 +311,12 @@ impl Log {
         let durable = if self.saved.1.epoch == self.newest.at.epoch { self.saved.1.end } else { PhysicalOffset(0) };
         Extent { end: self.end(), durable, has_room: true }
     }
+}
+
+/// Of a Controller without a file; it may have been a member before, with another disk.
+pub(super) fn first_hard_state(config: &config::Controller) -> HardState {
+    let membership = Membership::first(config.peers.iter().map(|peer| MemberId(peer.member)));
+    HardState { membership, doubt: Some(Doubt::Anything), ..HardState::default() }
 }
 
 /// An entry names its term, so its epoch needs no write of its own.

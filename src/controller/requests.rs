@@ -101,8 +101,7 @@ impl Leader<'_> {
         let replica = Replica { id, address, check_code: kept("registerCheckCode", check_code)? };
         let (name, cluster) = (kept("brokerName", broker_name)?, kept("clusterName", cluster_name)?);
         let group = self.groups.entry(name.clone()).or_insert(Group { name, cluster, ..Group::default() });
-        group.replicas.insert(group.replicas.partition_point(|other| other.id < id), replica);
-        group.last_id = group.last_id.max(id);
+        group.add(replica);
         Ok(answer)
     }
 

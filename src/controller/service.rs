@@ -1,18 +1,19 @@
 //! The shell: one task gives the machine its turns and carries out what it says.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use super::calls;
 use super::error::{Error, OpenError};
+use super::folder::{self, Folder};
 use super::machine::{Input, Machine, Output};
 use super::status::Status;
 use crate::config;
 use crate::env::mailbox::{self, Receiver, Sender};
-use crate::env::{Disk, Env, LockGuard, Share, TaskKind};
+use crate::env::{Env, LockGuard, Share, TaskKind};
 use crate::ordered::OrderedMap;
 use crate::protocol::command::Command;
 use crate::protocol::ids::Moment;
@@ -40,9 +41,9 @@ pub struct Handle {
 /// [`OpenError`].
 pub async fn start(config: &config::Controller, env: &Env, transport: &Arc<Transport>) -> Result<Handle, OpenError> {
     let env = Env { tasks: env.tasks.child(), ..env.clone() };
-    let (share, disk, file) = (env.pool.share(1, 2), Arc::clone(&env.disk), config.file());
-    let found = share.run(move || read(&*disk, &file)).await.map_err(io::Error::other).flatten();
-    let (lock, content) = found.map_err(|source| OpenError::Folder { path: config.store.clone(), source })?;
+    let (share, disk, its) = (env.pool.share(1, 2), Arc::clone(&env.disk), config.clone());
+    let unread = |full| OpenError::Folder { path: config.store.clone(), source: io::Error::other(full) };
+    let Folder { lock, content } = share.run(move || folder::open(&*disk, &its)).await.map_err(unread)??;
     let machine =
         Machine::open(config.clone(), content.as_deref(), env.clock.monotonic().into(), env.entropy.next_u64())?;
     let (mailbox, inputs) = mailbox::bounded(WAITING_MAX);
@@ -65,26 +66,6 @@ pub async fn start(config: &config::Controller, env: &Env, transport: &Arc<Trans
     }
     drop(handle.env.tasks.spawn(TaskKind::Controller, &owner, shell.run(inputs)));
     Ok(handle)
-}
-
-/// The lock of the file's folder, and its content if it is there.
-type Found = (Arc<dyn LockGuard>, Option<Vec<u8>>);
-
-fn read(disk: &dyn Disk, file: &Path) -> io::Result<Found> {
-    let folder = file.parent().unwrap_or(file);
-    disk.create_dir(folder)?;
-    let lock = disk.lock_folder(folder).map_err(|error| match error.kind() {
-        io::ErrorKind::WouldBlock => io::Error::other("a Controller of the same id runs there"),
-        _ => error,
-    })?;
-    match disk.read(file) {
-        Ok(content) => Ok((lock.into(), Some(content))),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            disk.sync_dir(folder.parent().unwrap_or(folder))?;
-            Ok((lock.into(), None))
-        }
-        Err(error) => Err(error),
-    }
 }
 
 impl Handle {

@@ -309,7 +309,7 @@ families! {
         "From the arrival of a request at the Controller to its answer.";
     CONTROLLER_APPENDS = "dledger_op_total" Counter Process ["address", "group", "peer_id", "dledger_operation", "dLedger_operation_status"]
         "Entries that the Controller has made as leader; failed when it stepped down before their commit.";
-    CONTROLLER_APPEND_LATENCY = "dledger_op_latency_microseconds" Histogram Process ["address", "group", "peer_id", "dledger_operation"]
+    CONTROLLER_APPEND_LATENCY = "dledger_op_latency_microseconds" Histogram Process ["address", "group", "peer_id", "dledger_operation", "dLedger_operation_status"]
         "From an entry of the Controller to its commit, measured in whole milliseconds.";
     CONTROLLER_GROUP_MASTER = "mqcontainer_controller_elected_id" Gauge Process ["address", "group", "peer_id", "cluster", "broker_set"]
         "Id of the replica that the Controller has as master; 0 while there is none.";

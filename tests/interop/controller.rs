@@ -82,7 +82,12 @@ fn what_a_java_master_disowns_is_copied_again_and_stores_change_hands() -> Outco
         brokers: &brokers,
     };
 
-    let (mut javas, ours) = (begin(0, Peer::Java, "java"), begin(1, Peer::Ours, "ours"));
+    let mut javas = begin(0, Peer::Java, "java");
+    runtime.block_on(until("Java's is master", || async {
+        let answer = group.peer.call(group.controller, command(1004, "brokerName=broker-c", "")).await;
+        answer.is_ok_and(|answer| answer.ext.get("masterBrokerId").is_some())
+    }));
+    let ours = begin(1, Peer::Ours, "ours");
     runtime.block_on(async {
         // The first time the epoch that Java keeps is its only one.
         for (master, message) in
@@ -199,16 +204,17 @@ const REQUESTS: &[(i32, &str, &str, i32)] = &[
     (1011, "brokerControllerIdsToClean=3", "", 0),
     (1012, "", "", 0),
     (1006, "", r#"["b"]"#, 0),
-    (1011, "isCleanLivingBroker=true", "", 0),
-    (1004, "", "", 2008),
+    (1013, "brokerName=gone appliedBrokerId=1 registerCheckCode=ONE;1", "", 0),
+    (1011, "brokerName=gone", "", 0),
+    (1004, "brokerName=gone", "", 2008),
     (1009, "", "configStorePath=x", 16),
 ];
 
 #[test]
-fn our_controller_answers_as_javas_does() -> Outcome<()> {
+fn our_controller_answers_as_javas_does_and_goes_on_with_its_log() -> Outcome<()> {
     let Some(java) = toolchain::java() else { return Ok(()) };
     let directory = tempfile::tempdir()?;
-    let (_java, javas) = start_controllers(java, Peer::Java, 1, &folder(directory.path(), "java"));
+    let (mut server, javas) = start_controllers(java, Peer::Java, 1, &folder(directory.path(), "java"));
     let (_ours, ours) = start_controllers(java, Peer::Ours, 1, &folder(directory.path(), "ours"));
     let (one, two) = (address(), address());
     tokio::runtime::Runtime::new()?.block_on(async {
@@ -224,6 +230,17 @@ fn our_controller_answers_as_javas_does() -> Outcome<()> {
                 assert_eq!(json(&wanted), json(&found), "{what}");
             }
         }
+        let knows = || async {
+            let peer = support::Peer::new();
+            let groups = peer.call(&javas[0], command(1006, "", r#"["b","gone"]"#)).await.ok()?;
+            let groups = from_java::<Value>(&groups.body.to_bytes()).ok()?.to_string().replace("true", "false");
+            Some((groups, peer.call(&javas[0], command(1012, "", "")).await.ok()?.ext.get("nextBrokerId")?.to_owned()))
+        };
+        let before = knows().await.ok_or("Java does not answer")?;
+        server.kill();
+        server.add_process(java, Peer::Ours, "", &server.directory().join("n0.conf"));
+        until("ours leads", || async { knows().await.is_some() }).await;
+        assert_eq!(knows().await, Some(before), "all but who is alive");
         Ok(())
     })
 }
@@ -250,7 +267,7 @@ fn start_controllers(java: &Java, peer: Peer, size: usize, directory: &Path) -> 
     for number in 0..size {
         let mut text = format!(
             "controllerDLegerGroup = group1\ncontrollerDLegerPeers = {}\ncontrollerDLegerSelfId = n{number}\ncontrollerStorePath = {home}\n\
-             mappedFileSize = 1048576\n",
+             mappedFileSize = 1048576\ncontrollerHeartBeatTimeoutMills = 600000\n",
             peers.join(";")
         );
         let mut class = "org.apache.rocketmq.controller.ControllerStartup";

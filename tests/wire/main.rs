@@ -6,6 +6,7 @@
 #![allow(clippy::disallowed_methods, reason = "the recorded frames are files")]
 #![allow(clippy::unwrap_used, reason = "helpers of tests fail by panicking")]
 
+mod auto_switch;
 mod bodies;
 mod golden;
 mod headers;

@@ -25,14 +25,14 @@ const MAGIC_MEMBERS: i32 = 3;
 
 /// Where an entry stands among all of a group: later in an election's eyes if its term is, then if its index is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Mark {
-    pub(super) term: i64,
-    pub(super) index: i64,
+pub(crate) struct Mark {
+    pub(crate) term: i64,
+    pub(crate) index: i64,
 }
 
 /// What an entry is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     /// It carries a message.
     Message,
     /// It carries something of DLedger's own.
@@ -41,22 +41,22 @@ pub(super) enum Kind {
 
 /// One entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Entry<'a> {
-    pub(super) mark: Mark,
+pub(crate) struct Entry<'a> {
+    pub(crate) mark: Mark,
     pub(super) kind: Kind,
-    pub(super) body: &'a [u8],
+    pub(crate) body: &'a [u8],
 }
 
 impl Entry<'_> {
     /// Bytes of head and body.
-    pub(super) fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         HEAD_BYTES + self.body.len()
     }
 }
 
 /// What stands at a position of a data file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Found<'a> {
+pub(crate) enum Found<'a> {
     /// An entry that fits to the one before it.
     Entry(Entry<'a>),
     /// The file ends here.
@@ -141,6 +141,16 @@ pub enum Damage {
 
 /// Looks at what stands at `position`, with `room` bytes from there to the end of its file; `last` is the entry before it.
 pub(super) fn find(bytes: &[u8], position: PhysicalOffset, room: usize, last: Option<Mark>) -> Found<'_> {
+    match find_any(bytes, position, room, last) {
+        Found::Entry(entry) if entry.kind == Kind::Message => {
+            check_record(entry.body, position + HEAD_BYTES as i64).map_or_else(Found::Damaged, |()| Found::Entry(entry))
+        }
+        other => other,
+    }
+}
+
+/// The same whatever entries carry: those of a Controller are no records.
+pub(crate) fn find_any(bytes: &[u8], position: PhysicalOffset, room: usize, last: Option<Mark>) -> Found<'_> {
     if room < BLANK_BYTES {
         return Found::Damaged(Damage::NoBlank);
     }
@@ -186,11 +196,7 @@ fn entry(
         return Err(Damage::Order { last: last.index, last_term: last.term, found: mark.index, term: mark.term });
     }
     let kind = if magic == MAGIC_MESSAGE { Kind::Message } else { Kind::Other };
-    let entry = Entry { mark, kind, body: &bytes[HEAD_BYTES..] };
-    if kind == Kind::Message {
-        check_record(entry.body, position + HEAD_BYTES as i64)?;
-    }
-    Ok(entry)
+    Ok(Entry { mark, kind, body: &bytes[HEAD_BYTES..] })
 }
 
 fn check_record(body: &[u8], position: PhysicalOffset) -> Result<(), Damage> {

@@ -28,7 +28,7 @@
 mod account;
 mod arguments;
 mod choose;
-mod entry;
+pub(crate) mod entry;
 mod error;
 mod place;
 mod report;

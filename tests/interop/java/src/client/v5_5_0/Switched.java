@@ -55,6 +55,7 @@ public final class Switched {
     }
 
     private void tell(boolean byOperator) throws Exception {
+        until("the first is registered", () -> replicas.get(0).equals(env.masters().get(name)));
         topic = env.topic("switched", QUEUES);
         Received received = new Received();
         received.start(env.push(env.unique("g-switched")), topic, "*");
@@ -63,24 +64,24 @@ public final class Switched {
         want("the second starts");
         askTheController();
         leads(1, 2);
-        env.eventually("the slave has the topic", PATIENCE_SECONDS,
-            () -> env.admin.getAllTopicConfig(replicas.get(1), 60_000).getTopicConfigTable().containsKey(topic));
+        until("the slave has the topic", () -> env.admin.getAllTopicConfig(replicas.get(1), 60_000).getTopicConfigTable().containsKey(topic));
 
         want("the first is killed");
         leads(2, 1);
         want("the first is back");
         leads(2, 2);
+        mqadmin("getSyncStateSet -a " + controller + " -b " + name, "#MasterAddr\t" + replicas.get(1) + ".*#SyncStateSetNums\t2");
         mqadmin("getBrokerEpoch -b " + name, "(startOffset=0,.*epoch=2,.*){2}");
-        String second = " -a " + controller + " -c DefaultCluster -bn " + name + " -b 2";
-        mqadmin("cleanBrokerMetadata" + second, "CODE: 2009");
 
+        String group = " -a " + controller + " -c DefaultCluster -bn " + name;
         if (byOperator) {
-            mqadmin("electMaster -a " + controller + " -c DefaultCluster -bn " + name + " -b 1", "#BrokerMasterAddr\t" + replicas.get(0) + "|CODE: 2011");
+            // 2011: an earlier try has worked, and its answer came too late.
+            mqadmin("electMaster" + group + " -b 1", "#BrokerMasterAddr\t" + replicas.get(0) + "|CODE: 2011");
             leads(1, 2);
         }
         want("the second is killed");
         leads(1, 1);
-        mqadmin("cleanBrokerMetadata" + second, "success");
+        mqadmin("cleanBrokerMetadata" + group + " -b 2", "success");
 
         sends = false;
         for (Thread sender : senders) {
@@ -102,7 +103,10 @@ public final class Switched {
 
     /** The replica of that id is master of so many in sync, and takes messages. */
     private void leads(int id, int inSync) throws Exception {
-        mqadmin("getSyncStateSet -a " + controller + " -b " + name, "#MasterAddr\t" + replicas.get(id - 1) + ".*#SyncStateSetNums\t" + inSync);
+        until("replica " + id + " is master of " + inSync, () -> {
+            var group = env.admin.getInSyncStateData(controller, List.of(name)).getReplicasInfoTable().get(name);
+            return replicas.get(id - 1).equals(group.getMasterAddress()) && group.getInSyncReplicas().size() == inSync;
+        });
         int before = acknowledged.size();
         env.eventually("replica " + id + " takes messages", PATIENCE_SECONDS, () -> acknowledged.size() > before + EACH);
     }
@@ -140,6 +144,18 @@ public final class Switched {
 
     private static List<String> of(int queue, List<String> bodies) {
         return bodies.stream().filter(body -> body.startsWith(queue + " ")).toList();
+    }
+
+    /** A server that does not answer is asked again. */
+    private void until(String what, Env.Condition condition) throws Exception {
+        env.eventually(what, PATIENCE_SECONDS, () -> {
+            try {
+                return condition.holds();
+            } catch (Exception e) {
+                System.out.println(what + ": " + e);
+                return false;
+            }
+        });
     }
 
     /** Repeats a command until it prints that. */

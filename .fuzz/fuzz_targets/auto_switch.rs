@@ -1,0 +1,20 @@
+//! `cargo +nightly fuzz run auto_switch`: any bytes are refused, wait for more, or are frames that can be written and read again.
+#![no_main]
+
+use bytes::BytesMut;
+use libfuzzer_sys::fuzz_target;
+use mqcontainer::protocol::auto_switch::{MasterFrame, SlaveFrame};
+
+fuzz_target!(|bytes: &[u8]| {
+    if let Ok(Some(frame)) = MasterFrame::decode(&mut BytesMut::from(bytes)) {
+        let mut again = Vec::new();
+        let body = frame.clone().encode(&mut again);
+        again.extend(body);
+        assert_eq!(MasterFrame::decode(&mut BytesMut::from(&again[..])), Ok(Some(frame)));
+    }
+    if let Ok(Some(frame)) = SlaveFrame::decode(&mut BytesMut::from(bytes)) {
+        let mut again = Vec::new();
+        frame.encode(&mut again);
+        assert_eq!(SlaveFrame::decode(&mut BytesMut::from(&again[..])), Ok(Some(frame)));
+    }
+});

@@ -1,0 +1,57 @@
+//! A Controller's folder at its start.
+//!
+//! ```text
+//! controllerStorePath/controller-n0/state      its file (snapshot.rs)
+//!                                   imported   Java's log was read once; by now it is out of date
+//!                     dledger-n0/data/         Java's log, never written here
+//! ```
+
+use std::io;
+use std::sync::Arc;
+
+use super::error::OpenError;
+use super::java_log;
+use super::log::first_hard_state;
+use crate::config;
+use crate::env::{Disk, LockGuard};
+use crate::protocol::raft::Term;
+use crate::raft::HardState;
+
+/// Terms that are passed over after Java's: another member's log may have a few more.
+const TERMS_SKIPPED: i32 = 1_000;
+
+/// A folder that is this Controller's.
+pub(super) struct Folder {
+    pub(super) lock: Arc<dyn LockGuard>,
+    /// Of its file, unless it is new.
+    pub(super) content: Option<Vec<u8>>,
+}
+
+pub(super) fn open(disk: &dyn Disk, config: &config::Controller) -> Result<Folder, OpenError> {
+    let file = config.file();
+    let folder = file.parent().unwrap_or(&file);
+    let failed = |source| OpenError::Folder { path: folder.to_owned(), source };
+    disk.create_dir(folder).and_then(|()| disk.sync_dir(&config.store)).map_err(failed)?;
+    let lock = disk.lock_folder(folder).map_err(|error| match error.kind() {
+        io::ErrorKind::WouldBlock => failed(io::Error::other("a Controller of the same id runs there")),
+        _ => failed(error),
+    })?;
+    let mut content = match disk.read(&file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        read => Some(read.map_err(failed)?),
+    };
+    let (javas, imported) =
+        (config.store.join(format!("dledger-{}/data", config.id_of(config.me))), folder.join("imported"));
+    if disk.exists(&javas) && !disk.exists(&imported) {
+        if content.is_none() {
+            let snapshot =
+                java_log::replay(disk, &javas).map_err(|source| OpenError::JavaLog { path: javas.clone(), source })?;
+            let hard =
+                HardState { term: Term(snapshot.at.epoch.0.saturating_add(TERMS_SKIPPED)), ..first_hard_state(config) };
+            disk.replace(&file, content.insert(snapshot.to_file(&hard)), None).map_err(failed)?;
+            tracing::info!(from = %javas.display(), entries = %snapshot.at.end, "the log of Java's Controller is taken over");
+        }
+        disk.replace(&imported, &[], None).map_err(failed)?;
+    }
+    Ok(Folder { lock: lock.into(), content })
+}

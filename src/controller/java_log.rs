@@ -1,0 +1,120 @@
+//! The log that a Java Controller has left, replayed: brokers keep their ids, and epochs go on.
+//!
+//! It is a DLedger log whose entries are `kind u16 | JSON` (Java: `EventSerializer`), or empty. Entries that were not committed are replayed too: the
+//! first election compares the logs as Java's next one would have.
+
+use std::io;
+use std::path::Path;
+
+use serde::Deserialize;
+
+use super::groups::{Group, Groups, LEASE_MILLIS_MAX, Master, Replica};
+use super::snapshot::Snapshot;
+use crate::env::{Disk, OpenMode};
+use crate::protocol::ids::PhysicalOffset;
+use crate::protocol::json::from_java;
+use crate::protocol::raft::{LogEnd, Term};
+use crate::tools::import::entry::{Found, Mark, find_any};
+
+const ALTER_SYNC_STATE_SET: u16 = 1;
+const APPLY_BROKER_ID: u16 = 2;
+const ELECT_MASTER: u16 = 3;
+const CLEAN_BROKER_DATA: u16 = 5;
+const UPDATE_BROKER_ADDRESS: u16 = 6;
+
+/// An event has a few hundred bytes.
+const ENTRY_BYTES_MAX: usize = 16 << 10;
+
+/// The fields of all kinds.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Event {
+    cluster_name: String,
+    broker_name: String,
+    broker_address: String,
+    broker_id: i64,
+    broker_id_set_to_clean: Vec<i64>,
+    new_broker_id: i64,
+    new_master_broker_id: Option<i64>,
+    new_sync_state_set: Vec<i64>,
+    register_check_code: String,
+}
+
+/// What the files in `data` come to.
+pub(super) fn replay(disk: &dyn Disk, data: &Path) -> io::Result<Snapshot> {
+    let mut files = disk.list(data)?;
+    files.sort_by(|one, other| one.name.cmp(&other.name));
+    let (mut groups, mut last) = (Groups::new(), Mark { term: 0, index: -1 });
+    let mut buffer = vec![0; ENTRY_BYTES_MAX];
+    for listed in files {
+        let Ok(start) = listed.name.parse::<i64>() else { continue };
+        let (file, mut at) = (disk.open(&data.join(&listed.name), OpenMode::Existing)?, 0);
+        loop {
+            let room = usize::try_from(listed.len - at).map_err(io::Error::other)?;
+            let (bytes, position) =
+                (&mut buffer[..room.min(ENTRY_BYTES_MAX)], PhysicalOffset(start.saturating_add_unsigned(at)));
+            file.read_exact_at(at, bytes)?;
+            let entry = match find_any(bytes, position, room, Some(last)) {
+                Found::Entry(entry) => entry,
+                Found::Blank | Found::Nothing => break,
+                Found::Incomplete { needed } => {
+                    return Err(io::Error::other(format!("at {position}: an entry of {needed} bytes")));
+                }
+                Found::Damaged(damage) => return Err(io::Error::other(format!("at {position}: {damage}"))),
+            };
+            if let Some((kind, json)) = entry.body.split_first_chunk() {
+                apply(&mut groups, u16::from_be_bytes(*kind), from_java(json).map_err(io::Error::other)?);
+            }
+            (last, at) = (entry.mark, at + entry.size() as u64);
+        }
+    }
+    let term = Term(i32::try_from(last.term).map_err(io::Error::other)?);
+    Ok(Snapshot::new(LogEnd { epoch: term, end: PhysicalOffset(last.index + 1) }, &groups))
+}
+
+/// Epochs must come out as in Java's `ReplicasInfoManager.applyEvent`: its brokers know them.
+fn apply(groups: &mut Groups, kind: u16, mut event: Event) {
+    let name = event.broker_name;
+    if kind == APPLY_BROKER_ID {
+        groups.entry(name.clone()).or_insert(Group {
+            name: name.clone(),
+            cluster: event.cluster_name,
+            ..Group::default()
+        });
+    }
+    let Some(group) = groups.get_mut(&name) else { return };
+    match kind {
+        APPLY_BROKER_ID if group.replica(event.new_broker_id).is_none() => {
+            group.add(Replica {
+                id: event.new_broker_id,
+                address: event.broker_address,
+                check_code: event.register_check_code,
+            });
+        }
+        UPDATE_BROKER_ADDRESS => {
+            if let Some(replica) = group.replicas.iter_mut().find(|replica| replica.id == event.broker_id) {
+                replica.address = event.broker_address;
+            }
+        }
+        ALTER_SYNC_STATE_SET => {
+            event.new_sync_state_set.sort_unstable();
+            group.set_in_sync(event.new_sync_state_set);
+        }
+        ELECT_MASTER => {
+            group.lose_master();
+            if let Some(id) = event.new_master_broker_id {
+                group.master = Some(Master { id, life: None, lease_millis: LEASE_MILLIS_MAX });
+                group.set_in_sync(vec![id]);
+            }
+        }
+        CLEAN_BROKER_DATA => {
+            let ids = event.broker_id_set_to_clean;
+            group.replicas.retain(|replica| !ids.contains(&replica.id));
+            group.in_sync.retain(|id| !ids.contains(id));
+            if ids.is_empty() || group.in_sync.is_empty() {
+                groups.remove(&name);
+            }
+        }
+        _ => {}
+    }
+}
