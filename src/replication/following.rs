@@ -114,7 +114,7 @@ impl<T> Following<T> {
             }
             let leader = (self.locate)(&self.known.borrow_and_update());
             // What is known and what the log says change one after the other.
-            if !leader.is_known() || leader.term != state.term {
+            if !leader.is_known() || leader.term != state.term || state.controlled.is_some_and(|me| !me.knows_master) {
                 tokio::select! {
                     changed = self.known.changed() => changed.map_err(|_| Ended::Broker)?,
                     changed = self.log.changed(), if leader.is_known() => changed.map_err(|_| Ended::Broker)?,

@@ -68,6 +68,8 @@ pub struct Controlled {
     pub confirmed: PhysicalOffset,
     /// `asyncLearner`.
     pub is_learner: bool,
+    /// It follows a master that has said where its log is.
+    pub knows_master: bool,
     /// The master that it follows is Java's.
     pub master_is_java: bool,
 }

@@ -110,7 +110,8 @@ fn what_a_java_master_disowns_is_copied_again_and_stores_change_hands() -> Outco
     let _swapped = (begin(1, Peer::Java, "java-again"), begin(0, Peer::Ours, "ours-again"));
     for master in [1, 0] {
         runtime.block_on(group.make_master(master));
-        assert_eq!(runtime.block_on(group.read(master)), ["a", "b", "c", "d", "e"]);
+        runtime.block_on(group.send(master, "f"));
+        assert_eq!(runtime.block_on(group.read(master)), ["a", "b", "c", "d", "e", "f"]);
         let now = epochs(&brokers[master])?;
         assert!(before.lines().skip(2).all(|epoch| now.lines().any(|line| line == epoch)), "{before}{now}");
     }
@@ -157,7 +158,7 @@ impl Operator<'_> {
         let pull = || async {
             self.peer.pull(&self.brokers[master].address(), "orders", QueueOffset(0)).await.unwrap_or_default()
         };
-        until("the last one is shown", || async { pull().await.last().is_some_and(|last| last == "e") }).await;
+        until("the last one is shown", || async { pull().await.last().is_some_and(|last| last == "f") }).await;
         let mut bodies = pull().await;
         bodies.dedup();
         bodies

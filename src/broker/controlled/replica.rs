@@ -439,6 +439,7 @@ impl Replica {
             id: self.id().unwrap_or_default(),
             confirmed: self.confirmed,
             is_learner: self.mode.is_learner,
+            knows_master: matches!(self.stage, Stage::Slave(Slave { source: Some(_), .. })),
             master_is_java: matches!(self.stage, Stage::Slave(Slave { source: Some((_, true)), .. })),
         }
     }

@@ -23,6 +23,13 @@ impl Core {
                 self.catalogue.topics.adopt(table);
                 self.catalogue.tables.copied(ConfigFile::Topics);
             }
+            // A Java master may have been elected before it heard of a topic; it has the messages, and so they stay here too.
+            Fetched::Topics(table) if self.replica().is_some_and(|replica| replica.for_links().master_is_java) => {
+                for topic in self.catalogue.topics.adopt(table) {
+                    tracing::info!(broker = %self.turn.identity, %topic, "the master has no such topic; its messages stay");
+                    self.forget_settings(&topic, actions);
+                }
+            }
             Fetched::Topics(table) => {
                 for topic in self.catalogue.topics.adopt(table) {
                     tracing::info!(broker = %self.turn.identity, %topic, "topic deleted, as on the master");
