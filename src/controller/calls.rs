@@ -1,10 +1,12 @@
 //! A Controller's own connections: to other Controllers, and to brokers.
 
 use std::io::ErrorKind;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::env::Stream;
 use crate::env::mailbox::Receiver;
+use crate::ordered::OrderedMap;
 use crate::protocol::codes::response;
 use crate::protocol::command::Command;
 use crate::remoting::{CallError, Client};
@@ -14,6 +16,43 @@ const PATIENCE: Duration = Duration::from_secs(1);
 
 /// Pauses before the attempts of a probe: a process that is killed closes its connections and its port one after the other.
 const PROBE_PAUSES_MILLIS: [u64; 5] = [0, 10, 40, 150, 500];
+
+/// Addresses that are remembered; beyond that all are tried anew.
+const REACHED_MAX: usize = 65_536;
+
+/// Brokers' addresses that have accepted a connection from here (true), or are being tried. One behind a port mapping may refuse all its life.
+#[derive(Clone, Default)]
+pub(super) struct Reached(Arc<Mutex<OrderedMap<String, bool>>>);
+
+impl Reached {
+    pub(super) fn has(&self, address: &str) -> bool {
+        self.all().get(address) == Some(&true)
+    }
+
+    /// An attempt to connect, unless one has succeeded or is under way.
+    pub(super) fn attempt(&self, address: &str) -> Option<impl Future<Output = ()> + use<>> {
+        let mut all = self.all();
+        if all.contains_key(address) {
+            return None;
+        }
+        if all.len() >= REACHED_MAX {
+            all.clear();
+        }
+        all.insert(address.to_owned(), false);
+        let (reached, address) = (self.clone(), address.to_owned());
+        Some(async move {
+            let connected = tokio::time::timeout(PATIENCE, Stream::connect(&address)).await;
+            match connected {
+                Ok(Ok(_)) => reached.all().insert(address, true),
+                _ => reached.all().remove(&address),
+            };
+        })
+    }
+
+    fn all(&self) -> MutexGuard<'_, OrderedMap<String, bool>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
 
 /// Sends what is for one other Controller, in order, until nothing more can come.
 pub(super) async fn keep_telling(client: Client, address: String, mut waiting: Receiver<Command>) {

@@ -19,6 +19,9 @@ use crate::protocol::ids::{BrokerId, Moment};
 /// How long the first election among older logs waits for the longest of them.
 const GATHERING_MILLIS: i64 = 3_000;
 
+/// How long an election waits for the slaves of a master that was killed to say how far they have come.
+const ROLL_CALL_MILLIS: i64 = 100;
+
 /// Epochs that are passed over above the newest of an older log: a replica that is away may have a few more.
 const EPOCHS_SKIPPED: i32 = 1_000;
 
@@ -54,7 +57,7 @@ impl Election<'_> {
             master.life.is_none() && self.watch.heard.get(&master.id).is_some_and(|heard| heard.report.is_some());
         self.watch.tenure.hands_over = self.watch.tenure.is_asked_to_go || has_fitter || lacks_lease;
         let (due, why) = match self.has_left(master) {
-            Some(why) => (self.at.now, why),
+            Some(why) => (self.roll_call(master), why),
             None if self.watch.tenure.hands_over => (self.lease_end(master), "the master was to hand over"),
             None => (self.lease_end(master).max(self.silent_at(master)), "the master was silent"),
         };
@@ -73,6 +76,20 @@ impl Election<'_> {
         None
     }
 
+    /// Until when to wait for new heartbeats: under load the longest log would seem to be that of whoever spoke last.
+    fn roll_call(&mut self, master: Master) -> Moment {
+        let was_killed = self.watch.heard.get(&master.id).is_some_and(|heard| heard.contact == Contact::Ended);
+        let since = self.watch.tenure.called_at.unwrap_or(self.at.now);
+        let rivals = || self.candidates().filter(|(id, _)| self.group.in_sync.contains(id));
+        if !was_killed || rivals().count() < 2 || rivals().all(|(_, heard)| heard.report.is_none() || heard.at >= since)
+        {
+            return self.at.now;
+        }
+        // Ours are told of a hand-over, and answer with a heartbeat.
+        (self.watch.tenure.called_at, self.watch.tenure.hands_over) = (Some(since), true);
+        since.plus(ROLL_CALL_MILLIS)
+    }
+
     fn fill_vacancy(&mut self) -> Option<Moment> {
         // Of a master that an operator has cleaned away.
         if let Some(until) = self.watch.tenure.leased_until.filter(|until| self.at.now < *until) {
@@ -89,7 +106,8 @@ impl Election<'_> {
     /// The first election. Java's brokers ask for it themselves.
     fn gather(&mut self) -> Option<Moment> {
         let (longest, heard) = self.candidates().max_by_key(rank).filter(|_| self.has_candidate_of_ours())?;
-        let wait = if heard.log.1.0 > 0 { GATHERING_MILLIS } else { 0 };
+        let is_anybody_unheard = self.group.ids().any(|id| !self.watch.heard.contains_key(&id));
+        let wait = if heard.log.1.0 > 0 || is_anybody_unheard { GATHERING_MILLIS } else { 0 };
         let due = self.watch.tenure.gathers_since.get_or_insert(self.at.now).plus(wait);
         if self.at.now < due {
             return Some(due);

@@ -75,6 +75,8 @@ pub(super) struct Tenure {
     pub(super) is_asked_to_go: bool,
     /// The master is told to, and gets no lease.
     pub(super) hands_over: bool,
+    /// When the slaves of a master that was killed were asked for heartbeats.
+    pub(super) called_at: Option<Moment>,
     /// Since when the first election waits for more replicas.
     pub(super) gathers_since: Option<Moment>,
     /// The entry with the last change of the group.

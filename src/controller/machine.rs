@@ -208,6 +208,11 @@ impl<R> Machine<R> {
         }
     }
 
+    /// Whether a replica of that name has registered with this address.
+    pub(super) fn knows(&self, name: &str, address: &str) -> bool {
+        self.log.groups.get(name).is_some_and(|group| group.replicas.iter().any(|replica| replica.address == address))
+    }
+
     fn take(&mut self, input: Input<R>, outputs: &mut Vec<Output<R>>) {
         match input {
             Input::Request { connection, command, reply } => match self.answer(connection, &command) {

@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use super::calls;
+use super::calls::{self, Reached};
 use super::error::{Error, OpenError};
 use super::folder::{self, Folder};
 use super::machine::{Input, Machine, Output};
@@ -15,7 +15,9 @@ use crate::config;
 use crate::env::mailbox::{self, Receiver, Sender};
 use crate::env::{Env, LockGuard, Share, TaskKind};
 use crate::ordered::OrderedMap;
+use crate::protocol::codes::request;
 use crate::protocol::command::Command;
+use crate::protocol::headers::namesrv::BrokerHeartbeatRequest;
 use crate::protocol::ids::Moment;
 use crate::remoting::{Client, Connection, ReplySlot, Request, Service, Transport};
 
@@ -55,6 +57,7 @@ pub async fn start(config: &config::Controller, env: &Env, transport: &Arc<Trans
         owner: Arc::clone(&owner),
         client,
         peers: OrderedMap::new(),
+        reached: Reached::default(),
         share,
         file: config.file(),
         lock,
@@ -116,6 +119,7 @@ struct Shell {
     client: Client,
     /// By address.
     peers: OrderedMap<String, Sender<Command>>,
+    reached: Reached,
     share: Share,
     file: PathBuf,
     lock: Arc<dyn LockGuard>,
@@ -133,11 +137,22 @@ impl Shell {
                 _ = waiting.recv_many(&mut inputs, BATCH_MAX) => {}
                 () = tokio::time::sleep(Duration::from_millis(pause.max(1).unsigned_abs())) => {}
             }
+            inputs.iter().for_each(|input| self.try_address(input));
             self.handle.machine().turn(self.handle.now(), inputs, &mut outputs);
             outputs.drain(..).for_each(|output| self.carry_out(output));
         }
         self.handle.machine().abandon(&mut outputs);
         outputs.into_iter().for_each(|output| self.carry_out(output));
+    }
+
+    fn try_address(&self, input: &Input<ReplySlot>) {
+        if let Input::Request { command: Command { code: request::BROKER_HEARTBEAT, ext, .. }, .. } = input
+            && let Ok(heartbeat) = BrokerHeartbeatRequest::decode(ext)
+            && self.handle.machine().knows(heartbeat.broker_name, heartbeat.broker_address)
+            && let Some(attempt) = self.reached.attempt(heartbeat.broker_address)
+        {
+            self.spawn(Box::pin(attempt));
+        }
     }
 
     fn carry_out(&self, output: Output<ReplySlot>) {
@@ -150,6 +165,12 @@ impl Shell {
             }
             Output::Notify { address, command } => {
                 self.spawn(Box::pin(calls::notify(self.client.clone(), address, command)))
+            }
+            Output::Probe { address, .. } if !self.peers.contains_key(&address) && !self.reached.has(&address) => {
+                tracing::info!(
+                    address,
+                    "a broker that was never reached from here has hung up: it counts as alive until its timeout"
+                );
             }
             Output::Probe { address, probe } => {
                 let mailbox = self.handle.mailbox.clone();

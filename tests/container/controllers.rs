@@ -75,6 +75,38 @@ async fn three_controllers_go_on_while_each_is_restarted() -> Outcome<()> {
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_port_that_refuses_means_death_only_if_it_has_accepted() -> Outcome<()> {
+    let [controller, mapped, killed] = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
+    let running = start(TempDir::new()?, std::slice::from_ref(&controller), 0).await?;
+    shows(&running, "/readyz", 200, "leads").await;
+    let (peer, port) = (Peer::new(), tokio::net::TcpListener::bind(&killed).await?);
+    for (name, address) in [("mapped", &mapped), ("killed", &killed)] {
+        for code in [request::CONTROLLER_APPLY_BROKER_ID, request::BROKER_HEARTBEAT] {
+            let mut command = Command { code, ..Command::default() };
+            ApplyBrokerIdRequest { cluster_name: "c", broker_name: name, broker_id: BrokerId(1), check_code: address }
+                .encode(&mut command.ext);
+            for (field, value) in [("brokerId", "1"), ("brokerAddr", address), ("heartbeatTimeoutMills", "600000")] {
+                command.ext.set(field, value);
+            }
+            peer.call(&controller, command).await?;
+        }
+    }
+    // The Controller hangs up when it has taken note.
+    port.accept().await?.0.readable().await?;
+    drop(port);
+    peer.hang_up(&controller);
+    let alive = |name: &str, count: u8| {
+        format!(
+            r#"active_broker_num{{address="{controller}",group="controller",peer_id="n0",cluster="c",broker_set="{name}"}} {count}"#
+        )
+    };
+    shows(&running, "/metrics", 200, &alive("killed", 0)).await;
+    shows(&running, "/metrics", 200, &alive("mapped", 1)).await;
+    running.stop().await;
+    Ok(())
+}
+
 #[test]
 fn javas_files_are_taken_as_they_are() {
     let check = |text: &str, expected: &str| {

@@ -65,6 +65,17 @@ fn the_newest_log_wins_whatever_its_length_then_the_priority() {
 }
 
 #[test]
+fn slaves_are_compared_by_what_they_say_after_the_kill() {
+    let mut world = World::with_group(1, 1, &[OURS, &format!("{OURS} maxOffset=20"), &format!("{OURS} maxOffset=10")]);
+    world.until("the next heartbeats are near", |world| world.now % 250 == 200);
+    world.notices.clear();
+    world.kill_replica(1);
+    world.until("the slaves are asked", |world| world.notices.len() == 2);
+    world.replica(3).says += " maxOffset=30";
+    assert!(elected(&mut world, 3) < 50);
+}
+
+#[test]
 fn who_is_not_in_sync_is_elected_only_if_the_operator_allows_it() {
     let mut world = World::with_group(1, 1, &["", ""]);
     world.add_replica(&format!("{OURS} asyncLearner=true maxOffset=9"));
