@@ -20,7 +20,7 @@ use crate::support::{Outcome, Peer, Running, broker_table, free_port, member_tab
 const TOPIC: &str = "Switched";
 
 /// With this, whoever waits for a master's lease to end fails the test.
-const NO_TIMEOUT: &str = "controllerHeartBeatTimeoutMills = 600000\n";
+pub const NO_TIMEOUT: &str = "controllerHeartBeatTimeoutMills = 600000\n";
 
 fn controller_table(folder: &Path, port: u16) -> String {
     format!(
@@ -43,12 +43,12 @@ fn replica_tables(folder: &Path, controller: u16, count: usize, lines: &str) -> 
 }
 
 /// A Controller and its replicas.
-fn group_tables(folder: &Path, count: usize, lines: &str) -> String {
+pub fn group_tables(folder: &Path, count: usize, lines: &str) -> String {
     let port = free_port();
     controller_table(folder, port) + &replica_tables(folder, port, count, lines)
 }
 
-async fn start(folder: TempDir, tables: impl FnOnce(&Path) -> String) -> Outcome<Running> {
+pub async fn start(folder: TempDir, tables: impl FnOnce(&Path) -> String) -> Outcome<Running> {
     let tables = tables(folder.path());
     let running = Running::start_in(folder, &tables, |env| env).await?;
     ready(&running).await;
@@ -60,7 +60,7 @@ async fn ready(running: &Running) {
 }
 
 /// A replica: its number in the container, its address, and what it is.
-type Found = (i64, String, ReplicaStatus);
+pub type Found = (i64, String, ReplicaStatus);
 
 async fn find(running: &Running, is_wanted: impl Fn(&Found) -> bool) -> Found {
     let found = std::cell::RefCell::new(None);
@@ -75,7 +75,7 @@ async fn find(running: &Running, is_wanted: impl Fn(&Found) -> bool) -> Found {
     found.take().unwrap()
 }
 
-async fn in_role(running: &Running, role: ReplicaRole) -> Found {
+pub async fn in_role(running: &Running, role: ReplicaRole) -> Found {
     find(running, |(.., status)| status.role == role).await
 }
 

@@ -33,4 +33,5 @@ mod shutdown;
 mod slaves;
 mod tables;
 mod titles;
+mod transactions;
 mod waiting;

@@ -89,6 +89,9 @@ pub(in crate::broker) fn written(
     if written.gives_up() && result.is_ok() {
         catalogue.topics.ensure(turn.time.wall, TRANSACTION_CHECK_MAX_TIME, 1, false, 0);
     }
+    if let (false, Err(error)) = (written.is_awaited, &result) {
+        tracing::warn!(broker = %turn.identity, %error, "a transaction stays open until the next round of checks");
+    }
     let (to, is_awaited) = (written.to, written.is_awaited);
     transactions.written(turn, written, result.as_ref().ok());
     let Some(to) = to else { return };
