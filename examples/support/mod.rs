@@ -6,6 +6,7 @@
 pub mod ports;
 pub mod process;
 pub mod store;
+pub mod tls;
 
 use std::error::Error;
 use std::net::SocketAddr;
@@ -26,6 +27,7 @@ use mqcontainer::protocol::headers::namesrv::RouteRequest;
 use mqcontainer::protocol::headers::offset::{OffsetResponse, QueueRequest};
 use mqcontainer::protocol::headers::pull::PullRequest;
 use mqcontainer::protocol::headers::send::{SendRequest, SendResponse};
+use mqcontainer::protocol::headers::topic_admin::CreateTopicRequest;
 use mqcontainer::protocol::ids::{BrokerId, Millis, QueueId, QueueOffset};
 use mqcontainer::protocol::json;
 use mqcontainer::protocol::record::{BodyCrc, records};
@@ -293,6 +295,26 @@ impl Peer {
         header.encode(&mut command.ext);
         self.ask(admin, command).await
     }
+}
+
+/// 17: a topic for messages of this type, NORMAL for example.
+pub fn create_topic_command(topic: &str, kind: &str, queues: i32) -> Command {
+    let mut command = Command { code: request::UPDATE_AND_CREATE_TOPIC, ..Command::default() };
+    let attributes = format!("+message.type={kind}");
+    let header = CreateTopicRequest {
+        topic,
+        default_topic: Some("TBW102"),
+        read_queue_nums: queues,
+        write_queue_nums: queues,
+        perm: 6,
+        topic_filter_type: "SINGLE_TAG",
+        topic_sys_flag: None,
+        order: false,
+        attributes: Some(&attributes),
+        force: false,
+    };
+    header.encode(&mut command.ext);
+    command
 }
 
 /// 310: a message for queue 0.

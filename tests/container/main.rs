@@ -24,6 +24,7 @@ mod metrics;
 mod operators;
 mod pages;
 mod proxy;
+mod proxy_ports;
 mod quiet;
 mod ready;
 mod requests;

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use super::refusal;
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
-use crate::protocol::json;
+use crate::protocol::{json, sys_flag};
 
 /// No answer is awaited for longer, whatever a poll asks for.
 const POLL_MAX: Duration = Duration::from_secs(300);
@@ -97,4 +97,12 @@ pub(super) fn poll_time(command: &Command) -> Option<Duration> {
         _ => return None,
     };
     Some(Duration::from_millis(command.ext.get(field)?.parse().ok()?).min(POLL_MAX))
+}
+
+/// The same pull, which a broker answers at once; none for other requests.
+pub(super) fn without_waiting(command: &Command) -> Option<Command> {
+    let flags: i32 = command.ext.get("sysFlag")?.parse().ok()?;
+    let mut at_once = command.clone();
+    at_once.ext.set_number("sysFlag", flags & !sys_flag::pull::SUSPEND);
+    matches!(command.code, request::PULL_MESSAGE | request::LITE_PULL_MESSAGE).then_some(at_once)
 }

@@ -1,7 +1,7 @@
 //! One client's connection to the master of one broker name, in both directions.
 
+use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
@@ -11,13 +11,19 @@ use super::{destination, refusal};
 use crate::env::mailbox::Receiver;
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
-use crate::remoting::{CallError, Connection, PushError, ReplySlot, Request, Service};
+use crate::remoting::{CallError, CloseReason, Connection, PushError, ReplySlot, Request, Service};
 
 /// Longer than clients wait, so that their own time limit decides.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// Requests of a link that are at the broker at a time, long polls aside; further ones wait.
 const CALLS_MAX: u32 = 256;
+
+/// So many answers can wait for a client, also with a message of 4 MiB each.
+const UNPACED_MAX: usize = 8;
+
+/// A slow broker keeps the client's pulls from other brokers waiting for so long at most.
+const TURN_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// A request on its way to a broker.
 pub(super) struct Job {
@@ -101,23 +107,50 @@ impl Link {
     async fn forward(&self, connection: Connection, Job { command, mut reply }: Job) {
         let held = destination::poll_time(&command);
         let permit = match held {
-            Some(_) => {
-                reply.suspend();
-                None
-            }
+            Some(_) => None,
             None => Arc::clone(&self.calls).acquire_owned().await.ok(),
         };
         let relay = Arc::clone(&self.relay);
-        let mut call = Box::pin(async move {
-            let answer = connection.call(command, ANSWER_TIME_MAX + held.unwrap_or_default()).await;
+        self.relay.begin(async move {
+            let answer = match held {
+                Some(held) => poll(&connection, command, held, &mut reply, relay.client.in_flight()).await,
+                None => connection.call(command, ANSWER_TIME_MAX).await,
+            };
             reply.answer(answer.unwrap_or_else(|error| failed(&relay, &error)));
             drop(permit);
         });
-        // The first poll puts the request into the connection. Tasks would do that in any order.
-        if call.as_mut().poll(&mut Context::from_waker(Waker::noop())) == Poll::Pending {
-            self.relay.spawn(call);
+    }
+}
+
+/// A consumer with a backlog asks for all its queues at once, and the answers together may be more than can wait for it. So a pull fetches what is there
+/// when the client has room, and only if that is nothing it is held at the broker.
+async fn poll(
+    broker: &Connection,
+    command: Command,
+    held: Duration,
+    reply: &mut ReplySlot,
+    in_flight: usize,
+) -> Result<Command, CallError> {
+    if in_flight > UNPACED_MAX
+        && let Some(at_once) = destination::without_waiting(&command)
+    {
+        if !reply.may_read().await {
+            return Err(CallError::Closed(CloseReason::Peer));
+        }
+        let mut call = pin!(broker.call(at_once, ANSWER_TIME_MAX));
+        let answer = match tokio::time::timeout(TURN_TIME_MAX, &mut call).await {
+            Ok(answer) => answer?,
+            Err(_) => {
+                reply.suspend();
+                call.await?
+            }
+        };
+        if answer.code != response::PULL_NOT_FOUND {
+            return Ok(answer);
         }
     }
+    reply.suspend();
+    broker.call(command, ANSWER_TIME_MAX + held).await
 }
 
 /// With either code a producer tries another broker.

@@ -11,7 +11,7 @@
 //! transactions, replies and `mqadmin consumerConnection` need nothing of the Proxy, and Proxies nothing of each other.
 //!
 //! Invariants:
-//! - Requests that name a broker reach it in the order in which they came, after the client's latest heartbeat, also when the client has gone meanwhile.
+//! - Requests that name a broker, pulls aside, reach it in the order in which they came, after the client's latest heartbeat, also when the client has gone meanwhile.
 //! - A broker that is slow or away holds up only what is for it.
 //! - Nothing that changes topics, groups or configuration passes.
 

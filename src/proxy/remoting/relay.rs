@@ -1,9 +1,11 @@
 //! What the Proxy has for one client: its links and its latest heartbeat. All of it ends with the client's connection.
 
 use std::collections::{HashMap, HashSet};
+use std::convert::identity;
 use std::hash::BuildHasher;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::{Context, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -78,10 +80,7 @@ impl Relay {
     pub(super) fn take(self: Arc<Self>, command: Command, reply: ReplySlot) {
         match destination::of(&command) {
             Ok(Destination::Broker(broker)) => self.pass(&broker, Job { command, reply }),
-            Ok(destination) => Arc::clone(&self).spawn(async move {
-                let (Ok(answer) | Err(answer)) = self.answer(destination, command).await;
-                reply.answer(answer);
-            }),
+            Ok(destination) => Arc::clone(&self).begin(self.serve(destination, Job { command, reply })),
             Err(refused) => reply.answer(*refused),
         }
     }
@@ -105,6 +104,14 @@ impl Relay {
 
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.shared.spawn(TaskKind::Connection, task);
+    }
+
+    /// Runs a task here until it first waits, so that requests are passed on in order. Spawned tasks begin in any order.
+    pub(super) fn begin(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let mut task = Box::pin(task);
+        if task.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
+            self.spawn(task);
+        }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -137,28 +144,41 @@ impl Relay {
         answer
     }
 
-    async fn answer(self: &Arc<Self>, destination: Destination, command: Command) -> Answered {
+    async fn serve(self: Arc<Self>, destination: Destination, Job { command, reply }: Job) {
         let candidates = match destination {
-            Destination::Route => return self.route(command).await,
-            Destination::Heartbeat => return self.register(command).await,
-            Destination::Unregister => return Ok(self.unregister(&command).await),
-            Destination::Broker(broker) => vec![broker],
-            Destination::AnyBrokerOf(topic) => self.brokers_of(&topic).await?,
-            Destination::BrokerOfGroup(group) => self.brokers_of_group(&group).await,
-            Destination::EachBrokerOf(topic) => Vec::from_iter(self.next_of(self.brokers_of(&topic).await?, &command)),
-            Destination::OnlyBrokerOf(topic) => match self.brokers_of(&topic).await? {
-                brokers if brokers.len() == 1 => brokers,
-                _ => return Err(destination::unnamed()),
+            Destination::Route => return reply.answer(self.route(command).await.unwrap_or_else(identity)),
+            Destination::Heartbeat => return reply.answer(self.register(command).await.unwrap_or_else(identity)),
+            Destination::Unregister => return reply.answer(self.unregister(&command).await),
+            Destination::Broker(broker) => Ok(vec![broker]),
+            Destination::AnyBrokerOf(topic) => self.brokers_of(&topic).await,
+            Destination::BrokerOfGroup(group) => Ok(self.brokers_of_group(&group).await),
+            Destination::EachBrokerOf(topic) => {
+                self.brokers_of(&topic).await.map(|brokers| Vec::from_iter(self.next_of(brokers, &command)))
+            }
+            Destination::OnlyBrokerOf(topic) => match self.brokers_of(&topic).await {
+                Ok(brokers) if brokers.len() > 1 => Err(destination::unnamed()),
+                found => found,
             },
         };
-        let mut answer = refusal(response::SYSTEM_ERROR, "no broker has a topic of this request");
-        for broker in candidates {
-            answer = self.ask(&broker, command.clone()).await.unwrap_or(answer);
-            if answer.code == response::SUCCESS {
-                break;
+        match candidates {
+            Ok(brokers) => self.first_success(&brokers, Job { command, reply }).await,
+            Err(refused) => reply.answer(refused),
+        }
+    }
+
+    /// Asks one after the other; what the last one says is the answer in any case.
+    async fn first_success(self: &Arc<Self>, brokers: &[String], job: Job) {
+        let Some((last, others)) = brokers.split_last() else {
+            return job.reply.answer(refusal(response::SYSTEM_ERROR, "no broker has a topic of this request"));
+        };
+        for broker in others {
+            if let Ok(answer) = self.ask(broker, job.command.clone()).await
+                && answer.code == response::SUCCESS
+            {
+                return job.reply.answer(answer);
             }
         }
-        Ok(answer)
+        self.pass(last, job);
     }
 
     /// Sorted by name.

@@ -1,0 +1,274 @@
+//! The Proxy's ports: TLS and plaintext, and remoting through one address.
+
+use std::fs;
+
+use bytes::{Bytes, BytesMut};
+use mqcontainer::protocol::codes::{request, response};
+use mqcontainer::protocol::command::{Command, FLAG_ONEWAY};
+use mqcontainer::protocol::frame;
+use mqcontainer::protocol::ids::QueueOffset;
+use mqcontainer::protocol::record::{BodyCrc, records};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use crate::support::tls::Issued;
+use crate::support::{
+    DEADLINE, Outcome, Peer, Running, broker_table, create_topic_command, free_port, pull_command, send_command, until,
+};
+
+/// Brokers `a` and `b`, which both have the topic `wide`; `narrow` is on `b`.
+struct Proxied {
+    running: Running,
+    peer: Peer,
+    brokers: [String; 2],
+    grpc: String,
+    remoting: String,
+}
+
+impl Proxied {
+    async fn start(keys: &str) -> Outcome<Proxied> {
+        let ports @ [a, b, grpc, remoting] = [(); 4].map(|()| free_port());
+        let brokers = broker_table("a", a) + &broker_table("b", b);
+        let text = format!("{brokers}[proxy]\ngrpcServerPort = {grpc}\nremotingListenPort = {remoting}\n{keys}");
+        let (running, peer) = (Running::start(&text).await?, Peer::new());
+        let [a, b, grpc, remoting] = ports.map(|port| format!("127.0.0.1:{port}"));
+        for (broker, topic, count) in [(&a, "wide", 1), (&b, "wide", 2), (&b, "narrow", 1)] {
+            peer.call(broker, create_topic_command(topic, "NORMAL", 1)).await?;
+            let route = || peer.route(&running.namesrv, topic);
+            until("a route", || async { route().await.is_ok_and(|masters| masters.len() == count) }).await;
+        }
+        Ok(Proxied { running, peer, brokers: [a, b], grpc, remoting })
+    }
+
+    /// The consumers of the group `g` as this server knows them.
+    async fn consumers(&self, server: &str) -> String {
+        let ask = command(request::GET_CONSUMER_LIST_BY_GROUP, &[("consumerGroup", "g")], "");
+        String::from_utf8_lossy(&self.peer.ask(server, ask).await.unwrap().body.to_bytes()).into_owned()
+    }
+}
+
+fn command(code: i32, fields: &[(&str, &str)], body: &str) -> Command {
+    let mut command = Command { code, body: Bytes::from(body.to_owned()).into(), ..Command::default() };
+    fields.iter().for_each(|(name, value)| command.ext.set(name, value));
+    command
+}
+
+fn send_to(broker: &str, body: &str) -> Command {
+    let mut send = send_command("wide", Some("KEYS\u{1}k\u{2}"), Bytes::from(body.to_owned()));
+    send.ext.set("n", broker);
+    send
+}
+
+trait Socket: AsyncRead + AsyncWrite + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Unpin> Socket for T {}
+
+/// Writes all requests, and only then reads the answers.
+async fn exchange(socket: &mut dyn Socket, requests: &[Command]) -> Outcome<Vec<Command>> {
+    let (mut bytes, mut answers) = (BytesMut::new(), Vec::new());
+    requests.iter().for_each(|request| frame::encode(request, &mut bytes));
+    socket.write_all(&bytes.split()).await?;
+    socket.flush().await?;
+    while answers.len() < requests.iter().filter(|request| !request.is_oneway()).count() {
+        match frame::decode(&mut bytes)? {
+            Some(answer) => answers.push(answer),
+            None if tokio::time::timeout(DEADLINE, (&mut *socket).read_buf(&mut bytes)).await?? > 0 => {}
+            None => return Err("closed".into()),
+        }
+    }
+    Ok(answers)
+}
+
+async fn connect(address: &str, tls: Option<&Issued>) -> Outcome<Box<dyn Socket>> {
+    let socket = TcpStream::connect(address).await?;
+    Ok(match tls {
+        Some(issued) => Box::new(issued.handshake(socket).await?),
+        None => Box::new(socket),
+    })
+}
+
+async fn speaks_remoting(address: &str, tls: Option<&Issued>) -> bool {
+    let Ok(mut socket) = connect(address, tls).await else { return false };
+    exchange(&mut socket, &[send_to("a", "hello")]).await.is_ok_and(|answers| answers[0].code == response::SUCCESS)
+}
+
+async fn speaks_http2(address: &str, tls: Option<&Issued>) -> bool {
+    const SETTINGS: u8 = 4;
+    let (Ok(mut socket), mut head) = (connect(address, tls).await, [0; 9]) else { return false };
+    socket.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.is_ok()
+        && socket.read_exact(&mut head).await.is_ok()
+        && head[3] == SETTINGS
+}
+
+#[tokio::test]
+async fn both_ports_take_whom_the_mode_says() -> Outcome<()> {
+    let folder = tempfile::tempdir()?;
+    let issued = Issued::new(folder.path())?;
+    for (mode, plain, encrypted) in [("permissive", true, true), ("enforcing", false, true), ("disabled", true, false)]
+    {
+        let proxy = Proxied::start(&format!("{}tls.mode = \"{mode}\"", issued.keys)).await?;
+        // Who says nothing holds up neither the others nor the stop.
+        let _silent = (connect(&proxy.grpc, None).await?, connect(&proxy.remoting, None).await?);
+        for (tls, is_taken) in [(None, plain), (Some(&issued), encrypted)] {
+            assert_eq!(speaks_http2(&proxy.grpc, tls).await, is_taken, "{mode}");
+            assert_eq!(speaks_http2(&proxy.remoting, tls).await, is_taken, "{mode}");
+            assert_eq!(speaks_remoting(&proxy.remoting, tls).await, is_taken, "{mode}");
+        }
+        tokio::time::timeout(DEADLINE, proxy.running.stop()).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_renewed_certificate_is_shown_and_open_connections_stay() -> Outcome<()> {
+    let folder = tempfile::tempdir()?;
+    let old = Issued::new(folder.path())?;
+    let proxy = Proxied::start(&format!("{}tlsCertWatchIntervalMs = 20", old.keys)).await?;
+    let mut open = connect(&proxy.remoting, Some(&old)).await?;
+    let new = Issued::new(folder.path())?;
+    until("the new certificate", || speaks_http2(&proxy.grpc, Some(&new))).await;
+    assert!(!speaks_http2(&proxy.grpc, Some(&old)).await);
+    assert_eq!(exchange(&mut open, &[send_to("a", "still")]).await?[0].code, response::SUCCESS);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_useless_key_stops_the_start_and_is_named() -> Outcome<()> {
+    let folder = tempfile::tempdir()?;
+    let key = folder.path().join("proxy.key");
+    let foreign = Issued::new(folder.path()).and_then(|_| Ok(fs::read(&key)?))?;
+    let issued = Issued::new(folder.path())?;
+    for (content, said) in [
+        (Some(foreign), "do not belong together"),
+        (Some(vec![]), "no unencrypted private key"),
+        (None, "No such file"),
+    ] {
+        content.map_or_else(|| fs::remove_file(&key), |content| fs::write(&key, content))?;
+        let error = Proxied::start(&issued.keys).await.err().ok_or("it started")?.to_string();
+        assert!(error.contains(said) && error.contains("proxy.key"), "{error}");
+    }
+    Ok(())
+}
+
+/// More than the buffers of both sockets hold, so TLS keeps bytes back in both directions.
+#[tokio::test]
+async fn long_frames_pass_tls_behind_a_load_balancer() -> Outcome<()> {
+    let folder = tempfile::tempdir()?;
+    let issued = Issued::new(folder.path())?;
+    let proxy = Proxied::start(&issued.keys).await?;
+    let mut socket = TcpStream::connect(&proxy.remoting).await?;
+    socket.write_all(b"PROXY TCP4 127.0.0.77 127.0.0.1 4711 8080\r\n").await?;
+    let mut socket = issued.handshake(socket).await?;
+    let body = "0123456789".repeat(300_000);
+    exchange(&mut socket, &[&*body, "short"].map(|body| send_command("narrow", None, body.to_owned().into()))).await?;
+    let stored = proxy.peer.pull_all(&proxy.brokers[1], "narrow", 2).await?;
+    let offset = QueueOffset(i64::from(stored[1] == body));
+    for answer in exchange(&mut socket, &vec![pull_command("narrow", offset); 8]).await? {
+        let bytes = answer.body.to_bytes();
+        let record = records(&bytes, BodyCrc::Check).next().ok_or("no message")??;
+        assert!(record.body == body.as_bytes());
+        assert_eq!(record.born_host.to_string(), "127.0.0.77:4711");
+    }
+    Ok(())
+}
+
+/// The answers are several times what may wait for one client.
+#[tokio::test]
+async fn a_consumer_that_asks_for_much_at_once_keeps_its_connection() -> Outcome<()> {
+    let proxy = Proxied::start("").await?;
+    proxy.peer.send(&proxy.remoting, "narrow", &"x".repeat(2 << 20)).await?;
+    proxy.peer.pull_all(&proxy.brokers[1], "narrow", 1).await?;
+    let pulls = vec![pull_command("narrow", QueueOffset(0)); 80];
+    let mut socket = TcpStream::connect(&proxy.remoting).await?;
+    socket.write_all(&frame::encode_to_bytes(&pulls[0]).repeat(pulls.len())).await?;
+    // It reads nothing while another one reads as much.
+    exchange(&mut connect(&proxy.remoting, None).await?, &pulls).await?;
+    for _ in pulls {
+        let mut answer = vec![0; socket.read_u32().await? as usize];
+        assert!(socket.read_exact(&mut answer).await? > 2 << 20);
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn routes_name_the_proxy_for_every_broker() -> Outcome<()> {
+    for (access, named) in [("", "127.0.0.1:PORT"), ("localhost", "localhost:PORT"), ("localhost:443", "localhost:443")]
+    {
+        let proxy = Proxied::start(&format!("remotingAccessAddr = \"{access}\"")).await?;
+        let named = named.replace("PORT", proxy.remoting.trim_start_matches("127.0.0.1:"));
+        let route = proxy.peer.route(&proxy.remoting, "wide").await?;
+        assert_eq!(route, ["a", "b"].map(|broker| (broker.to_owned(), named.clone())));
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn sends_reach_their_broker_in_order_also_when_the_client_has_left() -> Outcome<()> {
+    let proxy = Proxied::start("").await?;
+    let bodies: Vec<String> = (0..1500).map(|number| number.to_string()).collect();
+    let sends: Vec<Command> = bodies.iter().map(|body| Command { flag: FLAG_ONEWAY, ..send_to("b", body) }).collect();
+    exchange(&mut connect(&proxy.remoting, None).await?, &sends).await?;
+    assert_eq!(proxy.peer.pull_all(&proxy.brokers[1], "wide", bodies.len()).await?, bodies);
+    assert!(proxy.peer.pull(&proxy.brokers[0], "wide", QueueOffset(0)).await?.is_empty());
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_query_by_key_that_is_asked_for_each_broker_reaches_each() -> Outcome<()> {
+    let Proxied { running: _running, peer, remoting, .. } = &Proxied::start("").await?;
+    for broker in ["a", "b"] {
+        peer.call(remoting, send_to(broker, broker)).await?;
+    }
+    let ever = i64::MAX.to_string();
+    let fields = [("topic", "wide"), ("key", "k"), ("maxNum", "9"), ("beginTimestamp", "0"), ("endTimestamp", &ever)];
+    let found = || async {
+        let bytes = peer.ask(remoting, command(request::QUERY_MESSAGE, &fields, "")).await.unwrap().body.to_bytes();
+        records(&bytes, BodyCrc::Check).flat_map(|record| record.unwrap().body.to_vec()).collect::<Vec<u8>>()
+    };
+    until("both messages", || async { [found().await, found().await] == [b"a", b"b"] }).await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn brokers_know_a_consumer_until_it_unregisters_or_hangs_up() -> Outcome<()> {
+    let proxy = Proxied::start("").await?;
+    let [polite, abrupt] = [Peer::new(), Peer::new()];
+    for (peer, id) in [(&polite, "polite"), (&abrupt, "abrupt")] {
+        let groups = r#"[{"groupName":"g","subscriptionDataSet":[{"topic":"wide","subString":"*"}]}]"#;
+        let body = format!(r#"{{"clientID":"{id}","consumerDataSet":{groups}}}"#);
+        peer.call(&proxy.remoting, command(request::HEART_BEAT, &[], &body)).await?;
+    }
+    let known = async |expected: [bool; 2]| {
+        for broker in &proxy.brokers {
+            let is_so = |ids: String| ["polite", "abrupt"].map(|id| ids.contains(id)) == expected;
+            until("these consumers", || async { is_so(proxy.consumers(broker).await) }).await;
+        }
+    };
+    known([true, true]).await;
+    let leave = command(request::UNREGISTER_CLIENT, &[("clientID", "polite"), ("consumerGroup", "g")], "");
+    polite.call(&proxy.remoting, leave).await?;
+    known([false, true]).await;
+    abrupt.hang_up(&proxy.remoting);
+    known([false, false]).await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn what_cannot_be_forwarded_is_told_why() -> Outcome<()> {
+    let proxy = Proxied::start("").await?;
+    proxy.peer.call(&proxy.remoting, send_to("a", "before it goes")).await?;
+    proxy.peer.remove_broker(&proxy.running.admin, "a").await?;
+    let both = Proxied::start("").await?;
+    for (proxy, request, code, said) in [
+        (&both, pull_command("wide", QueueOffset(0)), response::VERSION_NOT_SUPPORTED, "bname"),
+        (&both, pull_command("absent", QueueOffset(0)), response::TOPIC_NOT_EXIST, "absent"),
+        (&both, create_topic_command("new", "NORMAL", 1), response::REQUEST_CODE_NOT_SUPPORTED, "NameServer"),
+        (&both, command(request::LOCK_BATCH_MQ, &[], "{"), response::SYSTEM_ERROR, ""),
+        (&both, send_to("c", "lost"), response::SYSTEM_ERROR, "no master of c"),
+        (&proxy, send_to("a", "lost"), response::SYSTEM_ERROR, ""),
+        (&proxy, send_to("b", "the other one serves"), response::SUCCESS, ""),
+    ] {
+        let answer = proxy.peer.ask(&proxy.remoting, request).await?;
+        assert!(answer.code == code && answer.remark.as_deref().unwrap_or_default().contains(said), "{answer:?}");
+    }
+    Ok(())
+}
