@@ -86,8 +86,13 @@ pub fn free_port() -> u16 {
 
 /// The class path of stock servers and the load program, built by Maven.
 pub fn java_class_path() -> String {
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("benches/java");
-    let build = Path::new(env!("CARGO_TARGET_TMPDIR")).join("bench-java");
+    class_path_of("benches/java", "bench-java")
+}
+
+/// The same of the Maven project in this folder of the package, built in that one of the target directory.
+pub fn class_path_of(source: &str, build: &str) -> String {
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join(source);
+    let build = Path::new(env!("CARGO_TARGET_TMPDIR")).join(build);
     let mut mvn = Command::new("mvn");
     mvn.args(["-B", "-q", "process-classes"]).arg(format!("-Dbench.build={}", build.display())).current_dir(source);
     let output = mvn.output().expect("Java's servers need mvn");

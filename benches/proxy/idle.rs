@@ -1,0 +1,90 @@
+//! Clients that do nothing: each a connection with a stream of telemetry, as a stock producer keeps it.
+
+use std::path::Path;
+
+use bytes::Bytes;
+use h2::client::SendRequest;
+use h2::{RecvStream, SendStream};
+use mqcontainer::proxy::api::{self, settings, telemetry_command};
+use mqcontainer::proxy::grpc::frames;
+use prost::Message;
+use serde::Serialize;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+
+use crate::server::Server;
+use crate::support::tls::Issued;
+
+/// Each has a long header of its own. Together they use all of the server's read buffer and table of headers, as hours of short ones would.
+const HEARTBEATS: u32 = 12;
+
+/// The server's resident memory.
+#[derive(Serialize)]
+pub struct Idle {
+    pub clients: u32,
+    pub is_tls: bool,
+    pub before_mib: f64,
+    pub after_mib: f64,
+}
+
+pub fn measure(program: &Path, clients: u32, is_tls: bool) -> Idle {
+    let folder = tempfile::tempdir().unwrap();
+    let issued = Issued::new(folder.path()).unwrap();
+    let server = Server::ours(program, &issued.keys);
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+        let (before_mib, mut open) = (server.memory_mib(), Vec::new());
+        for number in 0..clients {
+            let socket = TcpStream::connect(&server.grpc).await.unwrap();
+            socket.set_nodelay(true).unwrap();
+            let mut calls = match is_tls {
+                true => http2(issued.handshake(socket).await.unwrap()).await,
+                false => http2(socket).await,
+            };
+            open.push(introduce(&mut calls, number).await);
+        }
+        Idle { clients, is_tls, before_mib, after_mib: server.memory_mib() }
+    })
+}
+
+async fn http2(socket: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> SendRequest<Bytes> {
+    let (calls, connection) = h2::client::handshake(socket).await.unwrap();
+    tokio::spawn(connection);
+    calls
+}
+
+type Call = (SendStream<Bytes>, RecvStream);
+
+/// Settings and heartbeats; returns the stream of telemetry.
+async fn introduce(calls: &mut SendRequest<Bytes>, number: u32) -> Call {
+    let client_type = api::ClientType::Producer.into();
+    let publishing = api::Publishing { topics: vec!["grpc".into()], ..Default::default() };
+    let pub_sub = Some(settings::PubSub::Publishing(publishing));
+    let settings = api::Settings { client_type: Some(client_type), pub_sub, ..Default::default() };
+    let command = api::TelemetryCommand { status: None, command: Some(telemetry_command::Command::Settings(settings)) };
+    let telemetry = call(calls, "Telemetry", (number, 0), &command).await;
+    for beat in 1..=HEARTBEATS {
+        drop(call(calls, "Heartbeat", (number, beat), &api::HeartbeatRequest { group: None, client_type }).await);
+    }
+    telemetry
+}
+
+async fn call(
+    calls: &mut SendRequest<Bytes>,
+    method: &str,
+    (number, beat): (u32, u32),
+    message: &impl Message,
+) -> Call {
+    let head = http::Request::post(format!("http://proxy.test/apache.rocketmq.v2.MessagingService/{method}"))
+        .header("content-type", "application/grpc")
+        .header("x-mq-language", "JAVA")
+        .header("x-mq-request-id", format!("{beat:X>720}"))
+        .header("x-mq-client-id", format!("idle@{number}"));
+    std::future::poll_fn(|context| calls.poll_ready(context)).await.unwrap();
+    let (response, mut requests) = calls.send_request(head.body(()).unwrap(), false).unwrap();
+    requests.send_data(frames::framed(message).into(), method != "Telemetry").unwrap();
+    let mut responses = response.await.unwrap().into_body();
+    // Behind the five bytes of its frame every response begins with a status, which is all that this one has.
+    let first = api::HeartbeatResponse::decode(responses.data().await.unwrap().unwrap().slice(5..)).unwrap();
+    assert_eq!(first.status.unwrap().code(), api::Code::Ok);
+    (requests, responses)
+}

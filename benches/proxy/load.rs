@@ -1,0 +1,54 @@
+//! The program on Java's stock clients (java/Load.java), and what its loads cost a server.
+
+use std::io::{BufRead, BufReader, Lines, Write};
+use std::path::Path;
+use std::process::{Child, ChildStdout, Command, Stdio};
+use std::time::Instant;
+
+use serde::Serialize;
+
+use crate::server::Server;
+
+/// It ends with its input.
+pub struct Client {
+    child: Child,
+    output: Lines<BufReader<ChildStdout>>,
+}
+
+#[derive(Debug, Serialize)]
+pub struct Measured {
+    pub rate: f64,
+    pub failed: f64,
+    /// Of the server, for each message; none without messages.
+    pub cpu_micros: Option<f64>,
+    pub p50_millis: f64,
+    pub p99_millis: f64,
+}
+
+impl Client {
+    pub fn start(class_path: &str, home: &Path) -> Client {
+        let mut java = Command::new("java");
+        // Few collections, whose pauses would count as the server's latency.
+        java.args(["-XX:+UseSerialGC", "-Xms2g", "-Xmn1g", "-Duser.home=.", "-cp", class_path, "Load"])
+            .current_dir(home);
+        let mut child = java.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        Client { output: BufReader::new(child.stdout.take().unwrap()).lines(), child }
+    }
+
+    pub fn run(&mut self, server: &Server, kind: &str, address: &str, seconds: f64, rate: u32) -> Measured {
+        let (before, began) = (server.cpu(), Instant::now());
+        writeln!(self.child.stdin.as_mut().unwrap(), "{kind} {address} {seconds} {rate}").unwrap();
+        let line = self.output.by_ref().map(Result::unwrap).find(|line| line.starts_with("result ")).expect("a result");
+        let numbers: Vec<f64> = line.split(' ').filter_map(|word| word.parse().ok()).collect();
+        let [messages, failed, p50, p99] = numbers[..] else { panic!("{line}") };
+        let measured = Measured {
+            rate: messages / began.elapsed().as_secs_f64(),
+            failed,
+            cpu_micros: (messages > 0.0).then(|| (server.cpu() - before).as_secs_f64() * 1e6 / messages),
+            p50_millis: p50 / 1000.0,
+            p99_millis: p99 / 1000.0,
+        };
+        eprintln!("{:?} {kind}: {measured:.1?}", server.kind);
+        measured
+    }
+}

@@ -1,0 +1,116 @@
+//! A Proxy with one broker in one process, and a NameServer of ours in another.
+
+use std::fs;
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use bytes::Bytes;
+use mqcontainer::bench::deployment;
+use mqcontainer::protocol::codes::request;
+use mqcontainer::protocol::command;
+use serde::Serialize;
+use tempfile::TempDir;
+
+use crate::harness::process::{Process, free_port};
+use crate::support::{Peer, create_topic_command, until};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub enum Kind {
+    Ours,
+    Java,
+}
+
+pub struct Server {
+    pub kind: Kind,
+    pub namesrv: String,
+    pub grpc: String,
+    pub remoting: String,
+    process: Process,
+    _namesrv: Process,
+    folder: TempDir,
+}
+
+impl Server {
+    /// With more lines of `[proxy]`.
+    pub fn ours(program: &Path, keys: &str) -> Server {
+        Server::start(Kind::Ours, program, |folder, namesrv, [grpc, remoting]| {
+            let container = deployment::container(free_port(), namesrv, &[folder.join("broker.conf")], None);
+            let toml = format!("{container}[proxy]\ngrpcServerPort = {grpc}\nremotingListenPort = {remoting}\n{keys}");
+            run(program, folder, "server", &toml)
+        })
+    }
+
+    pub fn java(program: &Path, class_path: &str) -> Server {
+        // The client's jar has the protocol's classes too, built on a protobuf of its own.
+        let jars: Vec<&str> = class_path.split(':').filter(|jar| !jar.contains("rocketmq-client-java")).collect();
+        Server::start(Kind::Java, program, |folder, namesrv, [grpc, remoting]| {
+            let keys =
+                serde_json::json!({ "grpcServerPort": grpc, "remotingListenPort": remoting, "namesrvAddr": namesrv });
+            fs::write(folder.join("rmq-proxy.json"), keys.to_string()).unwrap();
+            let mut java = Command::new("java");
+            java.args(["-Duser.home=.", "-cp", &jars.join(":"), "org.apache.rocketmq.proxy.ProxyStartup"]);
+            java.args(["-pm", "local", "-n", namesrv, "-bc", "broker.conf", "-pc"]).arg(folder.join("rmq-proxy.json"));
+            java.env("ROCKETMQ_HOME", folder);
+            Process::start("server", folder, java)
+        })
+    }
+
+    fn start(kind: Kind, program: &Path, server: impl FnOnce(&Path, &str, [u16; 2]) -> Process) -> Server {
+        let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let (path, ports) = (folder.path(), [(); 4].map(|()| free_port()));
+        let [namesrv, broker, grpc, remoting] = ports.map(|port| format!("127.0.0.1:{port}"));
+        let mut name_server = run(program, path, "namesrv", &deployment::namesrv(free_port(), ports[0], path));
+        await_port(&namesrv, &mut name_server);
+        let store = path.join("store");
+        let conf =
+            deployment::Broker { name: "broker-a", id: 0, port: ports[1], namesrv: &namesrv, store: &store, more: "" };
+        fs::write(path.join("broker.conf"), conf.conf()).unwrap();
+        let mut process = server(path, &namesrv, [ports[2], ports[3]]);
+        await_port(&broker, &mut process);
+        await_port(&grpc, &mut process);
+        tokio::runtime::Runtime::new().unwrap().block_on(prepare(&broker, &namesrv));
+        Server { kind, namesrv, grpc, remoting, process, _namesrv: name_server, folder }
+    }
+
+    pub fn directory(&self) -> &Path {
+        self.folder.path()
+    }
+
+    pub fn cpu(&self) -> Duration {
+        self.process.usage().cpu
+    }
+
+    pub fn memory_mib(&self) -> f64 {
+        self.process.usage().resident_bytes as f64 / 1_048_576.0
+    }
+}
+
+fn run(program: &Path, folder: &Path, name: &str, toml: &str) -> Process {
+    let file = folder.join(format!("{name}.toml"));
+    fs::write(&file, toml).unwrap();
+    let mut command = Command::new(program);
+    command.args(["run", "-c"]).arg(file).env("RUST_LOG", "warn");
+    Process::start(name, folder, command)
+}
+
+fn await_port(address: &str, process: &mut Process) {
+    while TcpStream::connect(address).is_err() {
+        process.must_run();
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+/// The topics and the group of java/Load.java.
+async fn prepare(broker: &str, namesrv: &str) {
+    let peer = Peer::new();
+    until("a broker", || async { peer.route(namesrv, "TBW102").await.is_ok() }).await;
+    let (code, body) =
+        (request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, Bytes::from(r#"{"groupName":"consumers"}"#).into());
+    peer.call(broker, command::Command { code, body, ..Default::default() }).await.unwrap();
+    for topic in ["grpc", "remoting"] {
+        peer.call(broker, create_topic_command(topic, "NORMAL", 8)).await.unwrap();
+        until("a route", || async { peer.route(namesrv, topic).await.is_ok() }).await;
+    }
+}
