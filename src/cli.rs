@@ -30,7 +30,7 @@ const DEFAULT_FILE: &str = "container.toml";
 
 /// Many RocketMQ brokers in one process, with a NameServer inside.
 ///
-/// Without arguments it reads ./container.toml; without such a file it runs a NameServer (9876), a master (10911) with its
+/// Without arguments it reads ./container.toml; without such a file it runs a NameServer (9876), a Proxy (8081), a master (10911) with its
 /// slave and a DLedger group of three (20911, 20921, 20931) on loopback, with their data under ./data.
 #[derive(Parser)]
 #[command(version)]

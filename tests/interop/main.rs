@@ -9,6 +9,7 @@
 //!   run         one program: start, deadline, verdict
 //!   send consume sql92 order reply retry admin go java_namesrv store_swap replication acting controller dledger dledger_import first_example upgrade
 //!               one family of scenarios each
+//!   grpc        the gRPC clients of Java, Go, Python, Node and Rust through our Proxy; proxy_remoting: Java's older client through it
 //!   prometheus  what a Prometheus makes of our metrics, where one was built (docs/testing.md)
 //! ```
 //!
@@ -28,11 +29,13 @@ mod dledger;
 mod dledger_import;
 mod first_example;
 mod go;
+mod grpc;
 mod java_namesrv;
 mod lite_topics;
 mod order;
 mod pop;
 mod prometheus;
+mod proxy_remoting;
 mod replication;
 mod reply;
 mod retry;

@@ -50,6 +50,13 @@ pub fn scenarios_at_stock_pace(java: &Java, server: &Server, names: &[&str]) {
     }
 }
 
+/// Runs scenarios of 5.5.0, named with blanks between them, whose producers and consumers take a Proxy for their NameServer.
+pub fn scenarios_through(java: &Java, server: &Server, proxy: &str, tls: bool, names: &str) {
+    let arguments: Vec<&str> = [MESSAGE_DELAY_LEVEL, "threads=3"].into_iter().chain(names.split(' ')).collect();
+    let flags = [FAST_REBALANCE, &format!("-Dinterop.proxy={proxy}"), &format!("-Dtls.enable={tls}")];
+    client(&java.client_5_5_0, server, "Scenarios", &arguments, &flags);
+}
+
 /// Runs one of our Java programs: `program namesrvAddr arguments`.
 pub fn java(java: &Java, server: &Server, program: &str, arguments: &[&str]) {
     client(&java.client_5_5_0, server, program, arguments, &[FAST_REBALANCE]);

@@ -89,6 +89,8 @@ pub struct Server {
     pub brokers: Vec<Broker>,
     /// The admin port of the container, where addBroker goes to.
     pub container: Option<String>,
+    /// The Proxy of the built-in configuration.
+    pub grpc: Option<String>,
     /// The port of its pages, when somebody asks for them later.
     http: Option<u16>,
     processes: Vec<Killed>,
@@ -178,6 +180,7 @@ impl Server {
             }
             free
         };
+        let grpc = moved(8081, &[0]);
         let (namesrv, http, container) = (moved(9876, &[0]), moved(5557, &[0]), moved(10811, &[-2, 0]));
         for port in [10911, 10921, 20911, 20921, 20931] {
             moved(port, &[-2, 0, 1]);
@@ -185,6 +188,7 @@ impl Server {
         let file = directory.join("container.toml");
         fs::write(&file, text).unwrap();
         let mut server = Server::empty(&directory, format!("127.0.0.1:{namesrv}"), Vec::new());
+        server.grpc = Some(format!("127.0.0.1:{grpc}"));
         server._temporary = Some(temporary);
         let mut command = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
         command.current_dir(&directory);
@@ -276,6 +280,7 @@ impl Server {
             namesrv,
             brokers,
             container: None,
+            grpc: None,
             http: None,
             processes: Vec::new(),
             directory: directory.to_owned(),

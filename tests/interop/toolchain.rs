@@ -34,7 +34,7 @@ pub fn prometheus() -> Option<PathBuf> {
     is_there.then_some(program)
 }
 
-fn present(tool: &str, version: &str) -> bool {
+pub fn present(tool: &str, version: &str) -> bool {
     let found = Command::new(tool).arg(version).stdout(Stdio::null()).stderr(Stdio::null()).status();
     let present = found.is_ok_and(|status| status.success());
     if !present {
@@ -74,10 +74,18 @@ fn build_go() -> PathBuf {
 }
 
 /// Runs the build command unless a build of exactly these sources exists. Returns the directory of the build.
-fn built(language: &str, command: impl FnOnce(&Path, &Path) -> Command) -> PathBuf {
+pub fn built(language: &str, command: impl FnOnce(&Path, &Path) -> Command) -> PathBuf {
+    built_from(language, "", command)
+}
+
+/// The same for a build that depends on just one file of the sources, if that is named.
+pub fn built_from(language: &str, file: &str, command: impl FnOnce(&Path, &Path) -> Command) -> PathBuf {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/interop").join(language);
     let mut hash = crc32fast::Hasher::new();
-    hash_files(&source, Path::new(""), &mut hash);
+    match file {
+        "" => hash_files(&source, Path::new(""), &mut hash),
+        file => hash.update(&fs::read(source.join(file)).unwrap()),
+    }
     let build = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("interop-{language}-{:08x}", hash.finalize()));
     let done = build.join("done");
     if !done.exists() {

@@ -48,6 +48,7 @@ fn the_built_in_configuration_is_right() {
 container   127.0.0.1:10811 and 10809
 namesrv     127.0.0.1:9876
 http        127.0.0.1:5557
+proxy       127.0.0.1:8081 (gRPC)
 registers   at 127.0.0.1:9876
 
 BROKER      CLUSTER         ROLE         ADDRESS          FAST   HA     FLUSH  STORE

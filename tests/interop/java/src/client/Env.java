@@ -161,6 +161,7 @@ final class Env {
     DefaultMQPushConsumer push(String group, ConsumeFromWhere from) {
         DefaultMQPushConsumer consumer = new DefaultMQPushConsumer(null, group, null, new AllocateMessageQueueAveragely());
         consumer.setNamesrvAddr(shared.namesrv);
+        consumer.setMqClientApiTimeout(30_000);
         consumer.setInstanceName(unique("push"));
         consumer.setClientIP("127.0.0.1");
         consumer.setConsumeFromWhere(from);
@@ -177,6 +178,7 @@ final class Env {
     DefaultMQPullConsumer pull(String group) throws Exception {
         DefaultMQPullConsumer consumer = new DefaultMQPullConsumer(group);
         consumer.setNamesrvAddr(shared.namesrv);
+        consumer.setMqClientApiTimeout(30_000);
         consumer.setInstanceName(unique("pull"));
         consumer.setClientIP("127.0.0.1");
         consumer.start();
@@ -187,6 +189,7 @@ final class Env {
     DefaultMQProducer ownProducer(String group) throws Exception {
         DefaultMQProducer own = new DefaultMQProducer(group);
         own.setNamesrvAddr(shared.namesrv);
+        own.setMqClientApiTimeout(30_000);
         own.setInstanceName(unique("producer"));
         own.setClientIP("127.0.0.1");
         own.setSendMsgTimeout(10_000);

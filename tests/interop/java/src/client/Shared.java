@@ -1,3 +1,4 @@
+import org.apache.rocketmq.client.exception.MQClientException;
 import org.apache.rocketmq.client.producer.DefaultMQProducer;
 import org.apache.rocketmq.remoting.exception.RemotingConnectException;
 import org.apache.rocketmq.remoting.exception.RemotingTimeoutException;
@@ -5,24 +6,44 @@ import org.apache.rocketmq.tools.admin.DefaultMQAdminExt;
 
 /** What all scenarios of one JVM use together: the NameServer, one admin client, one producer. */
 final class Shared {
+    /** What producers and consumers are given: the NameServer, or with -Dinterop.proxy a Proxy. */
     final String namesrv;
     final DefaultMQAdminExt admin;
     final DefaultMQProducer producer;
 
     Shared(String namesrv) throws Exception {
-        this.namesrv = namesrv;
+        this.namesrv = System.getProperty("interop.proxy", namesrv);
         admin = new DefaultMQAdminExt(10_000);
         admin.setNamesrvAddr(namesrv);
         admin.setInstanceName("admin-" + System.nanoTime());
         admin.setClientIP("127.0.0.1");
+        admin.setUseTLS(false);
         admin.start();
         awaitMasters(Integer.getInteger("interop.brokers", 1));
         producer = new DefaultMQProducer("shared-producer");
-        producer.setNamesrvAddr(namesrv);
+        producer.setNamesrvAddr(this.namesrv);
         producer.setInstanceName("producer-" + System.nanoTime());
         producer.setClientIP("127.0.0.1");
         producer.setSendMsgTimeout(10_000);
+        producer.setMqClientApiTimeout(30_000);
         producer.start();
+        if (!this.namesrv.equals(namesrv)) {
+            awaitProxy();
+        }
+    }
+
+    /** The first handshake of TLS in a JVM is slow, and scenarios that want a route meanwhile would give up. */
+    private void awaitProxy() throws Exception {
+        for (int tries = 0; ; tries++) {
+            try {
+                producer.fetchPublishMessageQueues("TBW102");
+                return;
+            } catch (MQClientException e) {
+                if (tries == 20) {
+                    throw e;
+                }
+            }
+        }
     }
 
     /** Servers are up before their brokers are registered: nothing starts until the NameServer knows so many masters. */

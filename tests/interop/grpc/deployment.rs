@@ -1,0 +1,171 @@
+//! A Proxy of ours and the brokers behind it.
+
+use std::fs;
+use std::path::Path;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use mqcontainer::protocol::body::group::SubscriptionGroupConfig;
+use mqcontainer::protocol::codes::request;
+use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::ids::QueueOffset;
+use mqcontainer::protocol::json;
+use tempfile::TempDir;
+use tokio::runtime::Runtime;
+
+use super::client::DEADLINE;
+use crate::server::{Broker, Server, free_ports};
+use crate::support::{Peer, create_topic_command};
+use crate::toolchain;
+
+/// A producer that ends its transaction by itself has 15 s for that.
+const BROKER: &str = "transactionTimeOut=15000\ntransactionCheckInterval=1000\ntransactionCheckMax=1000\n\
+                      brokerFastFailureEnable=false\nrecallMessageEnable=true\nenableLmq=true\nenableMultiDispatch=true";
+
+/// Short polls, so that consumers soon turn to the other broker, and close soon.
+const PROXY: &str = "grpcClientConsumerMinLongPollingTimeoutMillis = 2000\n\
+                     grpcClientConsumerMaxLongPollingTimeoutMillis = 2000\ndefaultInvisibleTimeMills = 15000";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Layout {
+    /// One broker in the Proxy's container, one in another.
+    Beside,
+    /// Two brokers in another container. gRPC clients are given the port of remoting.
+    BeforeOurs,
+    /// Java's NameServer and broker.
+    BeforeJava,
+}
+
+pub struct Deployment {
+    pub layout: Layout,
+    pub brokers: Vec<Broker>,
+    /// The Proxy's address for clients of remoting.
+    pub remoting: String,
+    grpc: String,
+    proxy: Mutex<Server>,
+    /// What starts the Proxy's container again, and its HTTP port.
+    configuration: (String, u16),
+    /// The NameServer, and the brokers that are not with the Proxy.
+    cluster: Server,
+    admin: Peer,
+    runtime: Runtime,
+    folder: TempDir,
+}
+
+impl Deployment {
+    /// None when it needs Java and there is none.
+    pub fn start(layout: Layout) -> Option<Deployment> {
+        let folder = tempfile::tempdir().unwrap();
+        let behind = folder.path().join("cluster");
+        fs::create_dir(&behind).unwrap();
+        let mut brokers = ["broker-a", "broker-b"].map(|name| Broker::replica(name, 0, BROKER, &behind)).to_vec();
+        let cluster = match layout {
+            Layout::Beside => Server::ours(&behind, brokers[1..].to_vec(), None),
+            Layout::BeforeOurs => Server::ours(&behind, brokers.clone(), None),
+            Layout::BeforeJava => {
+                let java = toolchain::java()?;
+                let mut cluster = Server::java_namesrv(java, &behind);
+                brokers.truncate(1);
+                cluster.add_java_brokers(java, brokers.clone());
+                cluster
+            }
+        };
+        let [grpc, remoting, http, container] = [(); 4].map(|()| free_ports(&[-2, 0]));
+        let mut toml = format!(
+            "[container]\nlistenPort = {container}\nnamesrvAddr = \"{}\"\nbindAddress = \"127.0.0.1\"\n\
+             [http]\nlisten = \"127.0.0.1:{http}\"\n\
+             [proxy]\ngrpcServerPort = {grpc}\nremotingListenPort = {remoting}\n{PROXY}\n",
+            cluster.namesrv
+        );
+        if layout == Layout::Beside {
+            fs::write(folder.path().join("broker.conf"), brokers[0].properties(&cluster.namesrv)).unwrap();
+            toml.push_str("[[broker]]\ninclude = \"broker.conf\"\n");
+        }
+        let configuration = (toml, http);
+        let proxy = Mutex::new(start_proxy(folder.path(), &configuration, &cluster, &brokers));
+        let [grpc, remoting] = [grpc, remoting].map(|port| format!("127.0.0.1:{port}"));
+        let runtime = Runtime::new().unwrap();
+        let admin = runtime.block_on(async { Peer::new() });
+        Some(Deployment { layout, brokers, remoting, grpc, proxy, configuration, cluster, admin, runtime, folder })
+    }
+
+    pub fn directory(&self) -> &Path {
+        self.folder.path()
+    }
+
+    /// What gRPC clients are given.
+    pub fn endpoint(&self) -> String {
+        if self.layout == Layout::BeforeOurs { self.remoting.clone() } else { self.grpc.clone() }
+    }
+
+    /// The Proxy's container.
+    pub fn proxy(&self) -> MutexGuard<'_, Server> {
+        self.proxy.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn kill_and_start_proxy(&self) {
+        let mut proxy = self.proxy();
+        proxy.kill();
+        *proxy = start_proxy(self.directory(), &self.configuration, &self.cluster, &self.brokers);
+    }
+
+    /// A topic for messages of this type with one queue on each of these brokers; returns when it has its route.
+    pub fn create_topic(&self, topic: &str, kind: &str, brokers: &[Broker]) {
+        self.tell(brokers, &create_topic_command(topic, kind, 1));
+        let route = || self.runtime.block_on(self.admin.route(&self.cluster.namesrv, topic));
+        eventually("a route", || route().ok().filter(|masters| masters.len() == brokers.len()));
+    }
+
+    pub fn create_group(&self, group: &SubscriptionGroupConfig) {
+        let (code, body) = (request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, Bytes::from(json::to_java(group)).into());
+        self.tell(&self.brokers, &Command { code, body, ..Command::default() });
+    }
+
+    /// Waits until the first broker has dead letters of this group, and returns their bodies.
+    pub fn dead_letters(&self, group: &str) -> Vec<String> {
+        let (broker, topic) = (self.brokers[0].address(), format!("%DLQ%{group}"));
+        let pull = || self.runtime.block_on(self.admin.pull(&broker, &topic, QueueOffset(0)));
+        eventually("a dead letter", || pull().ok().filter(|bodies| !bodies.is_empty()))
+    }
+
+    fn tell(&self, brokers: &[Broker], command: &Command) {
+        // Java's broker registers after each change, and would keep the Proxy's questions waiting behind many.
+        static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+        let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+        for broker in brokers {
+            self.runtime.block_on(self.admin.call(&broker.address(), command.clone())).unwrap();
+        }
+    }
+}
+
+impl Drop for Deployment {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.folder.disable_cleanup(true);
+            eprintln!(
+                "{}{}the libraries' logs stay in {:?}",
+                self.proxy().logs(),
+                self.cluster.logs(),
+                self.directory()
+            );
+        }
+    }
+}
+
+fn start_proxy(folder: &Path, (toml, http): &(String, u16), cluster: &Server, brokers: &[Broker]) -> Server {
+    let program = Path::new(env!("CARGO_BIN_EXE_mqcontainer"));
+    Server::container(program, folder, toml, *http, (&cluster.namesrv, brokers.to_vec()))
+}
+
+#[track_caller]
+pub fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+    let began = Instant::now();
+    loop {
+        if let Some(found) = look() {
+            return found;
+        }
+        assert!(began.elapsed() < DEADLINE, "still not: {what}");
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}

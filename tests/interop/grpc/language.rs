@@ -1,0 +1,90 @@
+//! Installs each language's library and builds its program. Libraries are kept apart from programs, so a changed program is quickly built.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::{Mutex, PoisonError};
+
+use crate::run::jvm;
+use crate::toolchain::{built, built_from, present};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Language {
+    Java,
+    Go,
+    Python,
+    Node,
+    Rust,
+}
+
+impl Language {
+    pub const ALL: [Language; 5] = [Language::Java, Language::Go, Language::Python, Language::Node, Language::Rust];
+
+    /// What starts its program; none where its tools are missing.
+    pub fn command(self) -> Option<Command> {
+        static BUILDING: Mutex<()> = Mutex::new(());
+        let _alone = BUILDING.lock().unwrap_or_else(PoisonError::into_inner);
+        match self {
+            Language::Java => (present("java", "-version") && present("mvn", "-v")).then(java),
+            Language::Go => present("go", "version").then(go),
+            Language::Python => present("python3", "-mpip").then(python),
+            Language::Node => present("npm", "-v").then(node),
+            Language::Rust => Some(rust()),
+        }
+    }
+}
+
+fn source(file: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/interop/grpc").join(file)
+}
+
+fn command(line: &str, folder: &Path, last: impl AsRef<std::ffi::OsStr>) -> Command {
+    let mut words = line.split(' ');
+    let mut command = Command::new(words.next().unwrap());
+    command.args(words).arg(last).current_dir(folder);
+    command
+}
+
+fn java() -> Command {
+    let build = built("grpc/java", |source, build| {
+        command("mvn -B -q process-classes", source, format!("-Dinterop.build={}", build.display()))
+    });
+    let jars = fs::read_to_string(build.join("grpc/classpath")).unwrap();
+    let mut java = jvm(&format!("{}:{}", build.join("grpc/classes").display(), jars.trim()));
+    java.args(["-Duser.home=.", "Client"]);
+    java
+}
+
+fn go() -> Command {
+    let build = built("grpc/go", |source, build| command("go build -buildvcs=false -o", source, build.join("client")));
+    Command::new(build.join("client"))
+}
+
+fn python() -> Command {
+    let libraries = built_from("grpc/python", "requirements.txt", |source, build| {
+        command("python3 -m pip install -q --no-compile -r requirements.txt --target", source, build)
+    });
+    let mut python = Command::new("python3");
+    python.arg(source("python/client.py")).env("PYTHONPATH", libraries).env("PYTHONUTF8", "1");
+    python
+}
+
+fn node() -> Command {
+    let libraries = built_from("grpc/node", "package-lock.json", |source, build| {
+        for file in ["package.json", "package-lock.json"] {
+            fs::copy(source.join(file), build.join(file)).unwrap();
+        }
+        command("npm ci --no-audit --no-fund", build, "--ignore-scripts")
+    });
+    let mut node = Command::new("node");
+    node.arg(source("node/client.js")).env("NODE_PATH", libraries.join("node_modules"));
+    node
+}
+
+/// Cargo knows by itself what is to be built again.
+fn rust() -> Command {
+    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join("interop-grpc-rust");
+    let output = command("cargo build -q --locked --target-dir", &source(".rust"), &target).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    Command::new(target.join("debug/interop-grpc"))
+}
