@@ -1,7 +1,7 @@
 //! Worlds in which timers are sent and recalled too. The log that the group has agreed on is the judge: each timer that it holds comes exactly once and not
 //! before its time, unless it is recalled; whoever leads, and whatever retention takes.
 //!
-//! `SIM_SEED=n cargo test --test sim timers_of_a_group -- --nocapture` repeats one seed, `SIM_SEEDS=n` runs so many.
+//! `SIM_SEED=n cargo test --test sim timers_of_a_group -- --nocapture` repeats one seed, `SIM_SEEDS=n` (from `SIM_FROM`) runs so many.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -191,18 +191,22 @@ fn run(seed: u64, bug: Option<Bug>) -> Result<Timers, String> {
 #[test]
 fn timers_of_a_group_come_once() {
     let number = |name| std::env::var(name).ok().and_then(|number| number.parse().ok());
-    let seeds = number("SIM_SEED").map_or(0..number("SIM_SEEDS").unwrap_or(SEEDS), |seed| seed..seed + 1);
+    let from = number("SIM_FROM").unwrap_or(0);
+    let seeds = number("SIM_SEED").map_or(from..from + number("SIM_SEEDS").unwrap_or(SEEDS), |seed| seed..seed + 1);
     let (mut came, mut recalled, mut copied, mut failed) = (0, 0, 0, Vec::new());
     for seed in seeds.clone() {
         match run(seed, None) {
             Ok(met) => {
                 (came, recalled, copied) = (came + met.came.len(), recalled + met.recalled.len(), copied + met.copied)
             }
-            Err(violation) => failed.push(violation),
+            Err(violation) => {
+                println!("{violation}");
+                failed.push(seed);
+            }
         }
     }
     println!("{came} timers came, {recalled} were recalled, {copied} copied forward");
-    assert!(failed.is_empty(), "{failed:#?}");
+    assert!(failed.is_empty(), "seeds that failed: {failed:?}");
     assert!(seeds.end - seeds.start < SEEDS || came.min(recalled).min(copied) > 0);
 }
 
