@@ -51,6 +51,25 @@ fn a_java_slave_acts_for_our_master_that_hangs() {
     act([peer(), Peer::Java], [OLD_MASTER, OLD_SLAVE], None, End::Frozen);
 }
 
+#[test]
+fn pops_go_on_at_our_slave_and_back_at_its_master() {
+    let Some(java) = toolchain::java() else { return };
+    let directory = tempfile::tempdir().unwrap();
+    let namesrv = Server::java_namesrv(java, &folder(directory.path(), "names"));
+    let [master, slave] = [(0, MASTER), (1, SLAVE)]
+        .map(|(id, role)| Broker::replica("broker-a", id, &[role, MEMBER].concat(), directory.path()));
+    let begin = |broker, name| Server::member(java, Peer::Ours, &folder(directory.path(), name), broker, &namesrv);
+    let (leading, following) = (begin(&master, "master-1"), begin(&slave, "slave"));
+    let mut clients = Running::java(java, &leading, "PopActing", &[&master.address(), &slave.address()]);
+    clients.wants("the master is gone", &[&leading, &following]);
+    drop(leading);
+    clients.done();
+    clients.wants("the master is back", &[&following]);
+    let leading = begin(&master, "master-2");
+    clients.done();
+    clients.ends(&[&leading, &following]);
+}
+
 /// Runs the clients of Acting.java while the master goes and comes back.
 fn act(peers: [Peer; 2], roles: [&str; 2], other: Option<Peer>, end: End) {
     let Some(java) = toolchain::java() else { return };

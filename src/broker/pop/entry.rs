@@ -149,11 +149,8 @@ fn reached(core: &Core, goal: Goal) -> PhysicalOffset {
 
 fn progress(core: &Core) -> Progress {
     let (view, reached) = (&core.turn.view, reached(core, goal(core)));
-    // Every slave that is linked copies the offsets, and may be promoted. A DLedger group elects nobody who lacks what is dispatched.
-    let slaves = if core.in_group().is_some() { Vec::new() } else { core.leadership.log.progress.replicas() };
-    let safe = slaves.into_iter().fold(view.dispatched().min(view.flushed()).min(reached), Ord::min);
     Progress {
-        safe: if core.turn.is_slave() { PhysicalOffset(i64::MAX) } else { safe },
+        safe: if core.turn.is_slave() { PhysicalOffset(i64::MAX) } else { core.safe_end().min(reached) },
         reached,
         has_waiters: !core.answers.waiters.is_empty(),
         timers_fired: view.timers_delivered_until().min(core.turn.time.wall),

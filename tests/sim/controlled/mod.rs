@@ -15,6 +15,7 @@ mod controllers;
 mod faults;
 mod links;
 mod network;
+mod pops;
 mod seeds;
 mod watch;
 

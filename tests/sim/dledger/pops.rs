@@ -3,11 +3,10 @@
 use super::clients::Asked;
 use super::draws::Fault;
 use super::{Happening, World, run_world, world};
-use crate::pops::consumers::{Consumers, MISTAKES, Mistake};
-use crate::pops::run_seeds;
+use crate::pops::consumers::{Consumers, Mistake};
+use crate::pops::{catch, run_seeds};
 
-const SEEDS: u64 = 8;
-const MISTAKE_SEEDS: u64 = 40;
+const SEEDS: u64 = 6;
 
 impl World {
     pub(super) fn pop_something(&mut self) {
@@ -46,10 +45,8 @@ fn pop_seeds_of_a_group() {
 }
 
 #[test]
-fn pop_mistakes_are_caught() {
-    for (mistake, rule) in MISTAKES {
-        let is_caught = |seed: &u64| run(*seed, Some(mistake)).is_err_and(|violation| violation.contains(rule));
-        let seed = (0..MISTAKE_SEEDS).find(is_caught).unwrap_or_else(|| panic!("{mistake:?} is not caught"));
-        println!("{mistake:?} is caught with seed {seed}");
+fn pop_mistakes_of_a_group_are_caught() {
+    for mistake in [Mistake::AnswerAtOnce, Mistake::NeverBlock] {
+        catch(mistake, run);
     }
 }

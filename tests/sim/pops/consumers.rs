@@ -33,14 +33,6 @@ pub enum Mistake {
     NeverBlock,
 }
 
-/// Each with words of the rule that it breaks.
-pub const MISTAKES: [(Mistake, &str); 4] = [
-    (Mistake::OffsetAhead, "never acknowledged"),
-    (Mistake::AnswerAtOnce, "after its ack"),
-    (Mistake::ExtendNothing, "while it is hidden"),
-    (Mistake::NeverBlock, "overtakes"),
-];
-
 #[derive(Clone, Debug)]
 pub struct Delivery {
     number: usize,

@@ -1,6 +1,6 @@
-//! POP at one master that crashes, loses its power and cleans its log; `dledger/pops.rs` has the same consumers under changing leaders.
+//! POP at one master that crashes, loses its power and cleans its log; `dledger/` and `controlled/` have the same consumers under changing leaders.
 //!
-//! `SIM_SEEDS=n cargo test --test sim pop_seeds` runs so many of both, `SIM_SEED=n` one.
+//! `SIM_SEEDS=n cargo test --test sim pop_seeds` runs so many of each, `SIM_SEED=n` one.
 
 pub mod consumers;
 
@@ -12,8 +12,9 @@ use mqcontainer::protocol::record::{BodyCrc, records};
 
 use crate::disk::{Chance, Crash};
 use crate::timers::broker::Broker;
-use consumers::{Consumers, Purpose};
+use consumers::{Consumers, Mistake, Purpose};
 
+const MISTAKE_SEEDS: u64 = 40;
 const MESSAGES: usize = 150;
 const FAULTY_STEPS: usize = 600;
 
@@ -32,7 +33,20 @@ pub fn run_seeds(usual: u64, run: impl Fn(u64) -> Result<Consumers, String>) {
     assert!(failed.is_empty() && finished > 0 && again > 0, "{failed:#?}");
 }
 
-fn run(seed: u64) -> Result<Consumers, String> {
+/// Some seed must break the rule that a mistake is against.
+pub fn catch(mistake: Mistake, run: fn(u64, Option<Mistake>) -> Result<Consumers, String>) {
+    let rule = match mistake {
+        Mistake::OffsetAhead => "never acknowledged",
+        Mistake::AnswerAtOnce => "after its ack",
+        Mistake::ExtendNothing => "while it is hidden",
+        Mistake::NeverBlock => "overtakes",
+    };
+    let seed =
+        (0..MISTAKE_SEEDS).find(|seed| run(*seed, Some(mistake)).is_err_and(|violation| violation.contains(rule)));
+    println!("{mistake:?} is caught with seed {}", seed.unwrap_or_else(|| panic!("{mistake:?} is not caught")));
+}
+
+fn run(seed: u64, mistake: Option<Mistake>) -> Result<Consumers, String> {
     let worlds = [
         ("ASYNC_FLUSH", Crash::Process, true),
         ("SYNC_FLUSH", Crash::Power, true),
@@ -40,7 +54,7 @@ fn run(seed: u64) -> Result<Consumers, String> {
     ];
     let (flush, crash, answers_hold) = worlds[seed as usize % worlds.len()];
     let mut broker = Broker::new(seed, &format!("flushDiskType = \"{flush}\"\nflushConsumerOffsetInterval = 100"));
-    let (mut consumers, mut chance) = (Consumers::new(seed, None), Chance::new(seed));
+    let (mut consumers, mut chance) = (Consumers::new(seed, mistake), Chance::new(seed));
     consumers.answers_hold = answers_hold;
     let sends = (0..MESSAGES).map(|_| consumers.send()).map(|(command, purpose)| (broker.hear(command), purpose));
     let mut asked: BTreeMap<_, Purpose> = sends.collect();
@@ -64,7 +78,14 @@ fn run(seed: u64) -> Result<Consumers, String> {
 
 #[test]
 fn pop_seeds_of_one_master() {
-    run_seeds(6, run);
+    run_seeds(6, |seed| run(seed, None));
+}
+
+#[test]
+fn pop_mistakes_of_one_master_are_caught() {
+    for mistake in [Mistake::OffsetAhead, Mistake::ExtendNothing] {
+        catch(mistake, run);
+    }
 }
 
 /// Topic and body of what a pop hides for ten minutes.

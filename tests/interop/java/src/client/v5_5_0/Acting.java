@@ -101,7 +101,7 @@ public final class Acting {
         }
     }
 
-    private static void want(String what) throws Exception {
+    static void want(String what) throws Exception {
         System.out.println("WANT " + what);
         System.out.flush();
         while (System.in.read() != '\n') {

@@ -15,7 +15,7 @@ import org.apache.rocketmq.remoting.protocol.header.ChangeInvisibleTimeRequestHe
 import org.apache.rocketmq.remoting.protocol.header.ExtraInfoUtil;
 import org.apache.rocketmq.remoting.protocol.header.PopMessageRequestHeader;
 
-/** The stock client's own calls for POP, one at a time, for one topic at the first master. */
+/** The stock client's own calls for POP, one at a time, for one topic at one broker. */
 final class Popper {
     static final long HOUR = 3_600_000;
     private static final long TIMEOUT = 60_000;
@@ -25,14 +25,18 @@ final class Popper {
     private final Env env;
     private final String broker;
     private final String address;
-    private final MQClientAPIImpl api;
+    final MQClientAPIImpl api;
 
     Popper(Env env, String topic) throws Exception {
+        this(env, topic, env.firstMaster().getValue());
+    }
+
+    Popper(Env env, String topic, String address) throws Exception {
         this.env = env;
         this.topic = topic;
         group = "of-" + topic;
         broker = env.firstMaster().getKey();
-        address = env.firstMaster().getValue();
+        this.address = address;
         api = env.producer.getDefaultMQProducerImpl().getMqClientFactory().getMQClientAPIImpl();
     }
 
