@@ -108,7 +108,12 @@ impl Side {
         if turn.drained {
             self.connection.close_for(CloseReason::Stopped);
         }
-        self.said.extend(turn.commands);
+        if self.said.is_empty() {
+            // Also when there are none: a connection that waits holds no buffer.
+            self.said = turn.commands;
+        } else {
+            self.said.extend(turn.commands);
+        }
         self.draining = turn.draining;
         turn.closing.is_none() && !turn.drained
     }
