@@ -139,9 +139,9 @@ pub struct ConsumerGroup {
 }
 
 impl ConsumerGroup {
-    /// Whether its members are told when it changes: those of a broadcasting group need not know of each other.
+    /// Whether its members are told when it changes: those of a broadcasting group, and clients of a Proxy, need not know of each other.
     fn shares(&self) -> bool {
-        self.message_model != MessageModel::Broadcasting
+        self.message_model != MessageModel::Broadcasting && self.consume_type != ConsumeType::ConsumePop
     }
 }
 
@@ -378,6 +378,13 @@ mod tests {
         assert_eq!(["a", "c"].map(|client| found(&producers, client)), [None, Some(1)]);
         producers.expire(Moment(EXPIRY_MILLIS + 1));
         assert_eq!((found(&producers, "c"), producers.by_client.len()), (None, 0));
+    }
+
+    #[test]
+    fn clients_of_a_proxy_are_not_told() {
+        let data =
+            ConsumerData { consume_type: ConsumeType::ConsumePop, ..data(MessageModel::Clustering, &[("t", 1)]) };
+        assert_eq!(beat(&mut Consumers::default(), 1, 0, &data), [] as [u64; 0]);
     }
 
     #[test]
