@@ -50,13 +50,12 @@ async fn a_renewed_receipt_is_good_at_another_proxy_and_what_nobody_renews_comes
 async fn what_a_consumer_leaves_behind_goes_to_another() {
     let cluster = Cluster::with_topic("NORMAL", LONG_LEASES).await;
     let impatient = cluster.proxy(&format!("{LONG_LEASES}channelExpiredTimeout = 1000")).await;
-    let polite = cluster.client("polite").await;
+    let (silent, polite) = (Client::connect(&impatient, "silent").await, cluster.client("polite").await);
     polite.send(message("m")).await;
-    polite.next(&push()).await;
+    silent.next(&push()).await;
+    assert_eq!(system(&polite.next(&push()).await).delivery_attempt(), 2);
     let goodbye = NotifyClientTerminationRequest { group: Some("".into()) };
     assert_eq!(polite.code("NotifyClientTermination", &goodbye).await, Code::Ok);
-    let silent = Client::connect(&impatient, "silent").await;
-    assert_eq!(system(&silent.next(&push()).await).delivery_attempt(), 1);
     assert_eq!(system(&cluster.client("heir").await.next(&push()).await).delivery_attempt(), 2);
 }
 
