@@ -40,22 +40,22 @@ impl Process {
 
     /// The same without asking how many serve: a group may elect its leader a little later. Returns what the program said too.
     pub fn begin(command: &mut Command) -> Outcome<(Process, String)> {
+        Process::until_it_says(command, " brokers serve after ")
+    }
+
+    /// Runs any program, and waits for a line with these words.
+    pub fn until_it_says(command: &mut Command, words: &str) -> Outcome<(Process, String)> {
         let mut child = command.stdout(Stdio::piped()).spawn()?;
         let stdout = child.stdout.take();
         let process = Process { child };
         let mut lines = BufReader::new(stdout.ok_or("no stdout")?);
         let mut table = String::new();
         while lines.read_line(&mut table)? > 0 {
-            if table.lines().last().is_some_and(|last| last.contains(" brokers serve after ")) {
+            if table.lines().last().is_some_and(|last| last.contains(words)) {
                 return Ok((process, table));
             }
         }
         Err(format!("the process ended before its brokers served:\n{table}").into())
-    }
-
-    /// Runs any program, and waits for nothing.
-    pub fn spawn(command: &mut Command) -> Outcome<Process> {
-        Ok(Process { child: command.stdout(Stdio::null()).spawn()? })
     }
 
     /// SIGKILL: nothing is flushed, nothing is said.

@@ -64,15 +64,24 @@ impl Member {
         Ok(())
     }
 
-    /// Starts a class of RocketMQ with its file instead, and does not wait.
+    /// Starts a class of RocketMQ with its file instead.
     pub fn start_java(&mut self, class_path: &str, class: &str) -> Outcome<()> {
         let (mut command, home) = (self.command("java"), self.store.with_extension("home"));
-        command.args(["-Xmx512m", "-Dtls.server.mode=disabled", "-cp", class_path]).env("ROCKETMQ_HOME", &home);
-        for package in ["java.nio", "sun.nio.ch", "jdk.internal.ref", "jdk.internal.misc"] {
+        command
+            .args([
+                "-Xmx512m",
+                "-XX:+UseSerialGC",
+                "-XX:TieredStopAtLevel=1",
+                "-Dtls.server.mode=disabled",
+                "-cp",
+                class_path,
+            ])
+            .env("ROCKETMQ_HOME", &home);
+        for package in ["java.lang", "java.nio", "sun.nio.ch", "jdk.internal.ref", "jdk.internal.misc"] {
             command.arg(format!("--add-opens=java.base/{package}=ALL-UNNAMED"));
         }
         command.arg(format!("-Duser.home={}", home.display())).arg(format!("org.apache.rocketmq.{class}"));
-        self.process = Some(Process::spawn(command.arg("-c").arg(&self.file))?);
+        self.process = Some(Process::until_it_says(command.arg("-c").arg(&self.file), "boot success")?.0);
         Ok(())
     }
 

@@ -249,6 +249,20 @@ async fn a_master_whose_disk_fails_or_hangs_is_replaced() -> Outcome<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_whose_disk_is_full_makes_way() -> Outcome<()> {
+    let (folder, faults) = (tempfile::tempdir()?, Arc::new(Faults::default()));
+    let disk = FaultyDisk { folder: folder.path().join("g-0"), faults: Arc::clone(&faults) };
+    let tables = group_tables(folder.path(), 2, &format!("{NO_TIMEOUT}cleanResourceInterval = 100\n"));
+    let running = Running::start_in(folder, &tables, |env| Env { disk: Arc::new(disk), ..env }).await?;
+    elect(&running, 0).await?;
+    faults.is_full.store(true, Ordering::SeqCst);
+    find(&running, |(number, _, status)| *number == 1 && status.role == ReplicaRole::Master).await;
+    send(&running, "where there is room").await;
+    running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_outlives_its_controller_until_it_loses_its_slave_too() -> Outcome<()> {
     let (port, peer, lease) = (free_port(), Peer::new(), std::time::Duration::from_secs(3));
     let controller = start(tempfile::tempdir()?, |folder| controller_table(folder, port)).await?;

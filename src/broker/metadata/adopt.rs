@@ -8,6 +8,12 @@ use crate::protocol::ids::Millis;
 use super::Fetched;
 
 impl Core {
+    /// Whether a topic that the master of this epoch lacks may be unknown to it rather than deleted. One of ours has deleted what it has listed before.
+    fn may_never_have_known(&self, epoch: i64) -> bool {
+        let is_new = epoch != self.catalogue.topics.version().state_version;
+        self.replica().is_some_and(|replica| is_new || replica.for_links().master_is_java)
+    }
+
     /// Takes a table of the master over. Nothing happens when this broker has become a master meanwhile.
     pub(in crate::broker) fn adopt(&mut self, now: Millis, fetched: Fetched, actions: &mut Vec<Action>) {
         if !self.turn.is_slave() {
@@ -23,8 +29,8 @@ impl Core {
                 self.catalogue.topics.adopt(table);
                 self.catalogue.tables.copied(ConfigFile::Topics);
             }
-            // A Java master may have been elected before it heard of a topic; it has the messages, and so they stay here too.
-            Fetched::Topics(table) if self.replica().is_some_and(|replica| replica.for_links().master_is_java) => {
+            // A master may have been elected before it heard of a topic; it has the messages, and so they stay here too.
+            Fetched::Topics(table) if self.may_never_have_known(table.data_version.state_version) => {
                 for topic in self.catalogue.topics.adopt(table) {
                     tracing::info!(broker = %self.turn.identity, %topic, "the master has no such topic; its messages stay");
                     self.forget_settings(&topic, actions);
