@@ -8,7 +8,7 @@ use mqcontainer::protocol::ids::QueueOffset;
 use mqcontainer::protocol::json::from_java;
 use serde_json::Value;
 
-use crate::run::Running;
+use crate::run::{self, Running};
 use crate::server::{Broker, Peer, Server, free_ports};
 use crate::support::{self, Outcome, until};
 use crate::toolchain::{self, Java};
@@ -31,6 +31,20 @@ fn a_java_master_and_our_slave_under_our_controllers() {
 #[test]
 fn our_master_and_a_java_slave_under_javas_controller() {
     switch_twice(Peer::Java, [Peer::Ours, Peer::Java]);
+}
+
+#[test]
+fn mqadmin_asks_and_steers_our_controllers() {
+    let Some(java) = toolchain::java() else { return };
+    let directory = tempfile::tempdir().unwrap();
+    let (names, addresses) = start_controllers(java, Peer::Ours, 3, directory.path());
+    let [first, second] = replicas(&addresses, directory.path()).map(|replica| Broker { name: "broker-a", ..replica });
+    let masters = vec![first, Broker::new("broker-b", directory.path())];
+    let server = Server::ours(&folder(directory.path(), "first"), masters, Some(&names.namesrv));
+    let _slave = Server::member(java, Peer::Ours, &folder(directory.path(), "second"), &second, &names);
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/interop/java/controller.script");
+    let (controller, second) = (format!("CONTROLLER={}", addresses[0]), format!("SECOND={}", second.address()));
+    run::java(java, &server, "MqAdmin", &[script, &controller, &second]);
 }
 
 /// The first replica is master, is killed, comes back, and becomes master again.

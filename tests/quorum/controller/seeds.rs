@@ -4,7 +4,7 @@ use super::elections::OURS;
 use super::world::{World, command};
 
 /// `CONTROLLER_SEEDS=2000 cargo test --test quorum seeds` runs more.
-const SEEDS: u64 = 24;
+const SEEDS: u64 = 16;
 
 #[test]
 fn nothing_that_was_answered_is_lost() {

@@ -62,7 +62,6 @@ public final class Switched {
         List<Thread> senders = startSenders();
         leads(1, 1);
         want("the second starts");
-        askTheController();
         leads(1, 2);
         until("the slave has the topic", () -> env.admin.getAllTopicConfig(replicas.get(1), 60_000).getTopicConfigTable().containsKey(topic));
 
@@ -73,15 +72,13 @@ public final class Switched {
         mqadmin("getSyncStateSet -a " + controller + " -b " + name, "#MasterAddr\t" + replicas.get(1) + ".*#SyncStateSetNums\t2");
         mqadmin("getBrokerEpoch -b " + name, "(startOffset=0,.*epoch=2,.*){2}");
 
-        String group = " -a " + controller + " -c DefaultCluster -bn " + name;
         if (byOperator) {
             // 2011: an earlier try has worked, and its answer came too late.
-            mqadmin("electMaster" + group + " -b 1", "#BrokerMasterAddr\t" + replicas.get(0) + "|CODE: 2011");
+            mqadmin("electMaster -a " + controller + " -c DefaultCluster -b 1 -bn " + name, "#BrokerMasterAddr\t" + replicas.get(0) + "|CODE: 2011");
             leads(1, 2);
         }
         want("the second is killed");
         leads(1, 1);
-        mqadmin("cleanBrokerMetadata" + group + " -b 2", "success");
 
         sends = false;
         for (Thread sender : senders) {
@@ -93,12 +90,6 @@ public final class Switched {
         for (int queue = 0; queue < QUEUES; queue++) {
             env.that("queue " + queue + " has its messages in order", of(queue, acknowledged).equals(of(queue, stored)));
         }
-    }
-
-    private void askTheController() throws Exception {
-        mqadmin("getControllerMetaData -a " + controller, "#ControllerGroup\tgroup1.*#ControllerLeaderId\tn\\d.*#Peer:\tn0:" + controller);
-        mqadmin("updateControllerConfig -a " + controller + " -k scanNotActiveBrokerInterval -v 4321", "success");
-        mqadmin("getControllerConfig -a " + controller, "scanNotActiveBrokerInterval\\s+=\\s+4321");
     }
 
     /** The replica of that id is master of so many in sync, and takes messages. */
