@@ -1,6 +1,7 @@
 import org.apache.rocketmq.client.exception.MQClientException;
 import org.apache.rocketmq.client.producer.DefaultMQProducer;
 import org.apache.rocketmq.remoting.exception.RemotingConnectException;
+import org.apache.rocketmq.remoting.exception.RemotingSendRequestException;
 import org.apache.rocketmq.remoting.exception.RemotingTimeoutException;
 import org.apache.rocketmq.tools.admin.DefaultMQAdminExt;
 
@@ -54,8 +55,8 @@ final class Shared {
                 if (brokers.values().stream().filter(b -> b.getBrokerAddrs().containsKey(0L)).count() >= count) {
                     return;
                 }
-            } catch (RemotingConnectException | RemotingTimeoutException e) {
-                // The NameServer is not up yet.
+            } catch (RemotingConnectException | RemotingSendRequestException | RemotingTimeoutException e) {
+                // The NameServer is not up yet, or the first request of a busy JVM has failed.
             }
             Thread.sleep(100);
         }
