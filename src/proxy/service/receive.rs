@@ -138,6 +138,7 @@ impl<'a> Poll<'a> {
             master = route.readable().nth(session.next_turn() % brokers).map_or(master, |share| &share.master);
             wait /= brokers as u32;
         }
+        // A push consumer names none and gets the `consumeTimeoutMinute` of its group.
         let invisible_time = asked.unwrap_or(i64::from(group.0.consume_timeout_minute.max(1)) * 60_000);
         let (topic, master) = (resource.unwrap_or_default(), master.clone());
         Ok(Poll { caller, request, session, topic, wanted, group, master, wait, invisible_time, _places: places })
