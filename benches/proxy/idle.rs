@@ -11,12 +11,16 @@ use prost::Message;
 use serde::Serialize;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio::task::JoinSet;
 
 use crate::server::Server;
 use crate::support::tls::Issued;
 
 /// Each has a long header of its own. Together they use all of the server's read buffer and table of headers, as hours of short ones would.
 const HEARTBEATS: u32 = 12;
+
+/// Clients that introduce themselves at a time.
+const STARTING_MAX: usize = 32;
 
 /// The server's resident memory.
 #[derive(Serialize)]
@@ -30,18 +34,23 @@ pub struct Idle {
 pub fn measure(program: &Path, clients: u32, is_tls: bool) -> Idle {
     let folder = tempfile::tempdir().unwrap();
     let issued = Issued::new(folder.path()).unwrap();
-    let server = Server::ours(program, &issued.keys);
+    let server = Server::ours(program, &format!("{}channelExpiredTimeout = \"1h\"\n", issued.keys));
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
-        let (before_mib, mut open) = (server.memory_mib(), Vec::new());
+        let (before_mib, mut starting, mut open) = (server.memory_mib(), JoinSet::new(), Vec::new());
         for number in 0..clients {
             let socket = TcpStream::connect(&server.grpc).await.unwrap();
             socket.set_nodelay(true).unwrap();
-            let mut calls = match is_tls {
+            let calls = match is_tls {
                 true => http2(issued.handshake(socket).await.unwrap()).await,
                 false => http2(socket).await,
             };
-            open.push(introduce(&mut calls, number).await);
+            starting.spawn(introduce(calls, number));
+            if starting.len() == STARTING_MAX {
+                open.push(starting.join_next().await.unwrap().unwrap());
+            }
         }
+        open.extend(starting.join_all().await);
+        assert!(open.iter().all(|(_, responses)| !responses.is_end_stream()), "the first ones have expired meanwhile");
         Idle { clients, is_tls, before_mib, after_mib: server.memory_mib() }
     })
 }
@@ -55,15 +64,15 @@ async fn http2(socket: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> 
 type Call = (SendStream<Bytes>, RecvStream);
 
 /// Settings and heartbeats; returns the stream of telemetry.
-async fn introduce(calls: &mut SendRequest<Bytes>, number: u32) -> Call {
+async fn introduce(mut calls: SendRequest<Bytes>, number: u32) -> Call {
     let client_type = api::ClientType::Producer.into();
     let publishing = api::Publishing { topics: vec!["grpc".into()], ..Default::default() };
     let pub_sub = Some(settings::PubSub::Publishing(publishing));
     let settings = api::Settings { client_type: Some(client_type), pub_sub, ..Default::default() };
     let command = api::TelemetryCommand { status: None, command: Some(telemetry_command::Command::Settings(settings)) };
-    let telemetry = call(calls, "Telemetry", (number, 0), &command).await;
+    let telemetry = call(&mut calls, "Telemetry", (number, 0), &command).await;
     for beat in 1..=HEARTBEATS {
-        drop(call(calls, "Heartbeat", (number, beat), &api::HeartbeatRequest { group: None, client_type }).await);
+        drop(call(&mut calls, "Heartbeat", (number, beat), &api::HeartbeatRequest { group: None, client_type }).await);
     }
     telemetry
 }

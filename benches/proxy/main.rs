@@ -137,19 +137,35 @@ fn compare(arguments: &Arguments) -> Vec<Sample> {
     (0..arguments.rounds).flat_map(|_| [&ours, &java]).map(|server| turn(server, arguments.seconds)).collect()
 }
 
+const COMPARED: &str = "
+## Beside Java's
+
+A Proxy and one broker in one process, ours and Java 5.5.0's in local mode, in turns. The stock Java clients run on the same machine:
+16 threads that each wait for their answer, 1 KiB, plaintext, 32 messages a receive and one an ack. CPU is that of the whole server
+for one message; latency counts from when a send was due and includes the client's own time. Medians of the rounds.
+
+";
+
+const IDLE: &str = "
+## Idle clients
+
+Each is a connection with an open stream of telemetry on which a producer's settings were exchanged, after enough heartbeats to fill its buffers.
+Memory is what is resident of a process with a Proxy and one broker, without the kernel's for sockets.
+
+| clients | before, MiB | with them, MiB | each, KiB |
+|---|---|---|---|
+";
+
 fn page(samples: &[Sample], idle: &[idle::Idle]) -> String {
-    let table = Table::new(&[Kind::Ours, Kind::Java], samples, |sample| sample.kind, FIGURES);
-    let mut text = format!(
-        "# What the Proxy costs\n\nWritten by `{}`. [Raw figures](proxy.json).\n{}.\n\n\
-         A Proxy and one broker in one process, ours and Java 5.5.0's in local mode, in turns. The stock Java clients run on the same machine:\n\
-         16 threads that each wait for their answer, 1 KiB, plaintext, 32 messages a receive and one an ack. CPU is that of the whole server\n\
-         for one message; latency counts from when a send was due and includes the client's own time. Medians of the rounds.\n\n{}\n\
-         An idle client is a connection with an open stream of telemetry on which a producer's settings were exchanged, after enough heartbeats to fill its buffers.\n\n\
-         | idle clients | server before, MiB | with them, MiB | each, KiB |\n|---|---|---|---|\n",
-        machine::command("proxy"),
-        Machine::now().line(),
-        table.markdown(|kind| format!("{kind:?}"), Some((Kind::Ours, Kind::Java))),
-    );
+    let (command, machine) = (machine::command("proxy"), Machine::now().line());
+    let mut text =
+        format!("# What the Proxy costs\n\nWritten by `{command}`. [Raw figures](proxy.json).\n{machine}.\n");
+    if !samples.is_empty() {
+        let table = Table::new(&[Kind::Ours, Kind::Java], samples, |sample| sample.kind, FIGURES);
+        text += COMPARED;
+        text += &table.markdown(|kind| format!("{kind:?}"), Some((Kind::Ours, Kind::Java)));
+    }
+    text += IDLE;
     for idle in idle {
         let each = (idle.after_mib - idle.before_mib) * 1024.0 / f64::from(idle.clients);
         let cells = [idle.before_mib, idle.after_mib, each].map(show).join(" | ");

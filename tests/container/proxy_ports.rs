@@ -213,6 +213,21 @@ async fn sends_reach_their_broker_in_order_also_when_the_client_has_left() -> Ou
 }
 
 #[tokio::test]
+async fn a_pop_and_its_ack_are_answered_by_their_broker() -> Outcome<()> {
+    let Proxied { running: _running, peer, remoting, .. } = &Proxied::start("").await?;
+    peer.call(remoting, send_to("b", "popped")).await?;
+    let queue = [("bname", "b"), ("consumerGroup", "g"), ("topic", "wide"), ("queueId", "0")];
+    let ask = |code, fields: &[(&str, &str)]| peer.call(remoting, command(code, &[&queue, fields].concat(), ""));
+    let now = std::time::UNIX_EPOCH.elapsed()?.as_millis().to_string();
+    let times = [("invisibleTime", "600000"), ("pollTime", "50000"), ("bornTime", &now)];
+    let popped = ask(request::POP_MESSAGE, &[&times[..], &[("maxMsgNums", "1"), ("initMode", "0")]].concat()).await?;
+    assert_eq!(records(&popped.body.to_bytes(), BodyCrc::Check).next().ok_or("no message")??.body, b"popped");
+    let [time, revive] = ["popTime", "reviveQid"].map(|name| popped.ext.get(name).unwrap());
+    ask(request::ACK_MESSAGE, &[("offset", "0"), ("extraInfo", &format!("0 {time} 600000 {revive} 0 b 0 0"))]).await?;
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_query_by_key_that_is_asked_for_each_broker_reaches_each() -> Outcome<()> {
     let Proxied { running: _running, peer, remoting, .. } = &Proxied::start("").await?;
     for broker in ["a", "b"] {
