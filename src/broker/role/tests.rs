@@ -104,19 +104,24 @@ fn refused(lines: &str, reason: &str) -> Vec<i32> {
 
 #[test]
 fn who_lacks_what_a_request_needs_refuses_it() {
-    let tables = [17, 18, 200, 207, 215, 225, 316, 353];
+    let tables = [17, 18, 200, 207, 215, 225, 316, 353, 401];
     let slave = "brokerRole = \"SLAVE\"\nbrokerId = 2\n";
-    assert_eq!(refused(slave, "this broker is a slave"), [10, 11, 310, 320, 324, 325, 361]);
-    assert_eq!(refused(&format!("{slave}slaveReadEnable = true"), "this broker is a slave"), [10, 310, 320, 324, 325]);
+    let all = |lists: &[&[i32]]| {
+        let mut all = lists.concat();
+        all.sort_unstable();
+        all
+    };
+    let (writes, reads) = ([10, 37, 310, 320, 323, 324, 325, 370], [11, 361]);
+    let pops = [200_050, 200_051, 200_052, 200_053, 200_054, 200_055, 200_070, 200_071, 200_151];
+    assert_eq!(refused(slave, "this broker is a slave"), all(&[&writes, &reads, &pops]));
+    assert_eq!(refused(&format!("{slave}slaveReadEnable = true"), "this broker is a slave"), all(&[&writes, &pops]));
     assert_eq!(refused(slave, "Can't modify topic or subscription group"), tables);
     assert_eq!(refused(slave, "Can not reset offset in slave broker"), [222, 314]);
     let joins = "this broker joins its group";
-    let of_clients = [10, 11, 14, 15, 36, 41, 42, 310, 320, 324, 325, 361];
+    let of_clients = all(&[&writes, &reads, &pops, &[14, 15, 36, 41, 42]]);
     assert_eq!(refused(&format!("{slave}{GROUP}"), joins), of_clients);
     let of_copies = [21, 43, 45, 201, 990_101, 990_102];
-    let mut of_all = [&of_clients[..], &of_copies].concat();
-    of_all.sort_unstable();
-    assert_eq!(refused(GROUP, joins), of_all);
+    assert_eq!(refused(GROUP, joins), all(&[&of_clients, &of_copies]));
 }
 
 #[test]

@@ -16,7 +16,7 @@ fn the_pages_are_written_from_the_table() {
         assert_eq!(page.len(), fresh.len(), "run: cargo run -- check {command}");
     };
     check(include_str!("../../../docs/configuration.md"), &document(), "--keys > docs/configuration.md");
-    assert!(document().contains("stand in tables below: `limits`, `log`, `raft`."));
+    assert!(document().contains("stand in tables below: `grpc`, `limits`, `log`, `raft`, `tls`, `topics`."));
     check(include_str!("../../../docs/ignored-keys.md"), &ignored_keys(), "--ignored-keys > docs/ignored-keys.md");
 }
 
