@@ -71,7 +71,7 @@ async fn exchange(socket: &mut dyn Socket, requests: &[Command]) -> Outcome<Vec<
     while answers.len() < requests.iter().filter(|request| !request.is_oneway()).count() {
         match frame::decode(&mut bytes)? {
             Some(answer) => answers.push(answer),
-            None if tokio::time::timeout(DEADLINE, (&mut *socket).read_buf(&mut bytes)).await?? > 0 => {}
+            None if tokio::time::timeout(DEADLINE, (*socket).read_buf(&mut bytes)).await?? > 0 => {}
             None => return Err("closed".into()),
         }
     }

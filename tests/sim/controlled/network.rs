@@ -11,10 +11,13 @@ use super::{Step, Who, World};
 /// Takes the answer to a request.
 pub type Reply = Box<dyn FnOnce(&mut World, Command)>;
 
+/// From which process, to whom, and what happens when it arrives.
+type Waiting = (usize, Who, Step);
+
 #[derive(Default)]
 pub struct Network {
     /// What waits on each way that is cut, from host to host.
-    cut: BTreeMap<(usize, usize), Vec<(usize, Who, Step)>>,
+    cut: BTreeMap<(usize, usize), Vec<Waiting>>,
     /// When the newest arrives, from process to process.
     arrives: BTreeMap<(usize, usize), i64>,
 }
