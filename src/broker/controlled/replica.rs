@@ -132,7 +132,9 @@ impl Replica {
             }
             master.upkeep(now, facts, &self.session, effects);
             if master.phase == Phase::Leading {
-                self.confirmed = if self.mode.all_ack { master.set.confirmed() } else { facts.ends.written };
+                // Slaves may sync before their master does, and it may be elected again without what it had not synced.
+                let at_all = master.set.confirmed().min(facts.durable);
+                self.confirmed = if self.mode.all_ack { at_all } else { facts.ends.written };
             }
             if master.has_handed_over(now, facts) {
                 self.enter(Stage::Waiting, effects);
@@ -201,7 +203,10 @@ impl Replica {
 
     /// Another replica of ours asks where the log is, or for a promise; the answer.
     pub(super) fn greeted(&mut self, other: &ReplicaGreeting<'_>) -> ReplicaGreeting<'_> {
-        let promises = other.promise && other.master_epoch >= self.term().0 && self.as_master().is_none();
+        // After a restart only the log says that this master was replaced long ago. Java's Controller does not count as the log does.
+        let is_under_java = self.session.is_java() && self.assignment.is_some();
+        let newest = if is_under_java { self.term() } else { self.term().max(self.spent) };
+        let promises = other.promise && other.master_epoch >= newest.0 && self.as_master().is_none();
         if promises {
             self.promised_until = self.now.plus(PROMISE_MILLIS);
         }

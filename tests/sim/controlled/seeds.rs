@@ -52,6 +52,18 @@ fn controlled_planted_bugs_are_caught() {
     }
 }
 
+/// The master loses its power before it has synced what its slave has.
+#[test]
+fn a_slave_shows_nothing_that_its_master_may_still_lose() {
+    check(581, None).unwrap();
+}
+
+/// The first master is cut off from the Controller all the time.
+#[test]
+fn a_replica_that_restarts_promises_nothing_to_a_master_that_it_has_replaced() {
+    check(2057, None).unwrap();
+}
+
 #[test]
 fn controlled_seeds() {
     let range = (number("SIM_FROM").unwrap_or(0), number("SIM_SEEDS").unwrap_or(SEEDS));

@@ -40,6 +40,7 @@ pub struct Seen {
 }
 
 struct Acknowledged {
+    epoch: i32,
     group: usize,
     at: PhysicalOffset,
     offset: QueueOffset,
@@ -104,9 +105,18 @@ impl World {
         if self.draws.all_ack {
             let header = SendResponse::decode(&answer.ext).unwrap();
             let at = message_id::decode(header.msg_id).unwrap().1;
-            let mut message = Acknowledged { group, at, offset: header.queue_offset, body, keepers: Vec::new() };
+            let mut message = Acknowledged {
+                epoch: status.epoch.0,
+                group,
+                at,
+                offset: header.queue_offset,
+                body,
+                keepers: Vec::new(),
+            };
+            // A master that has resigned in the same turn shows the set that it was told last, not the one that it waited for.
+            let knows_set = self.life(master).replica().leads();
             let may_have = |broker: &usize| {
-                self.brokers[*broker].life.as_ref().is_none_or(|life| message.is_in(&life.machine.store.view()))
+                self.brokers[*broker].life.as_ref().map_or(knows_set, |life| message.is_in(&life.machine.store.view()))
             };
             message.keepers =
                 status.sync_state_set.iter().map(|id| self.watch.brokers[&(group, *id)]).filter(may_have).collect();
@@ -171,7 +181,8 @@ impl World {
                 } else {
                     "masters"
                 });
-                for message in self.kept(group) {
+                // One that was suspended may open its epoch when a later one has begun; it is fenced then.
+                for message in self.kept(group).filter(|message| message.epoch <= status.epoch.0) {
                     assert!(
                         message.is_in(&view),
                         "master {broker} lacks the message at {}, kept by {:?}",
