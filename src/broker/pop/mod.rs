@@ -6,7 +6,7 @@
 //!                                    retry topic <--revival.rs--time is over '-------replay.rs-------' at a start; Java's timers
 //! ```
 //!
-//! The table is `consumption/leases`; this folder joins it with topics, offsets and the log, which it borrows as a [`Context`]. Requests only
+//! The table is `consumption/leases`; this folder joins it with topics, offsets and the log, which it borrows as a `Context`. Requests only
 //! change memory. What follows from all of them is done once a turn, in the order of `Tenure::upkeep`, with one write.
 //!
 //! Invariants: all state belongs to one tenure, which begins by reading the log, so a restart, a new leader and a failed write are the same
