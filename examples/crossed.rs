@@ -29,7 +29,7 @@ fn main() -> Outcome<()> {
 }
 
 fn start(file: &Path) -> Outcome<Process> {
-    Process::start(Command::new(std::env::current_exe()?).arg(file))
+    Ok(Process::begin(Command::new(std::env::current_exe()?).arg(file))?.0)
 }
 
 async fn show() -> Outcome<()> {
@@ -42,6 +42,8 @@ async fn show() -> Outcome<()> {
     for number in 1..=2 {
         crossed.send_both(&peer, number).await?;
     }
+    // A master waits for its slave only when the NameServer has named that one to it.
+    crossed.caught_up(&peer).await;
     println!("SEND_OK: broker-a and its slave have it, broker-b and its slave have it");
     // Topics do not travel in the log: a master tells its slaves of them, which takes a moment.
     until("the slaves know the topic", || async {
@@ -59,6 +61,10 @@ async fn show() -> Outcome<()> {
     .await;
     println!("clients find {:?}", peer.route(&crossed.namesrv, TOPIC).await?);
     println!("consumers of broker-b go on at its slave: {:?}", peer.pull_all(&crossed.slave_b, TOPIC, 2).await?);
+    until("broker-a misses its slave", || async {
+        peer.ha_status(&crossed.master_a).await.is_ok_and(|status| status.ha_connection_info.is_empty())
+    })
+    .await;
     // enableAutoInSyncReplicas: with one replica alive, minInSyncReplicas counts.
     until("broker-a takes messages alone", || async {
         peer.send(&crossed.master_a, TOPIC, "3 to broker-a").await.is_ok()
@@ -111,8 +117,13 @@ impl Crossed {
         Ok(Crossed { files, namesrv, master_a, slave_a, master_b, slave_b })
     }
 
-    /// Waits until each master has a slave that has all of its log.
+    /// Waits until all four serve, and each master has a slave that has all of its log.
     async fn caught_up(&self, peer: &Peer) {
+        until("all four are registered", || async {
+            let Ok(route) = peer.route_data(&self.namesrv, "TBW102").await else { return false };
+            route.broker_datas.iter().map(|broker| broker.broker_addrs.len()).eq([2, 2])
+        })
+        .await;
         for master in [&self.master_a, &self.master_b] {
             until("a slave that is 0 bytes behind", || async {
                 let Ok(status) = peer.ha_status(master).await else { return false };

@@ -15,6 +15,7 @@ use crate::container::{self, Configuration, Outcome};
 use crate::env::{Clock, SystemClock, SystemDisk};
 use crate::observe::{catalogue, logs};
 use crate::protocol::ids::Millis;
+use crate::proxy;
 use crate::tools::{bench, import};
 
 /// Bad configuration, or folders that do not belong to it.
@@ -35,7 +36,7 @@ const DEFAULT_FILE: &str = "container.toml";
 #[derive(Parser)]
 #[command(version)]
 struct Arguments {
-    /// The configuration: container.toml, or the properties file of a Java container, broker or NameServer
+    /// The configuration: container.toml, the properties file of a Java container, broker, NameServer or Controller, or a Proxy's rmq-proxy.json
     #[arg(short, long, global = true, value_name = "FILE")]
     config: Option<PathBuf>,
     /// What is logged: a level or target=level,... (default: RUST_LOG, else info, on a terminal warn)
@@ -187,7 +188,11 @@ fn check(file: Option<&Path>) -> ExitCode {
             for warning in &warnings.0 {
                 logs::tell(&format!("warning: {warning}"));
             }
-            let problems = container::check_folders(&config, &SystemDisk);
+            let mut problems: Vec<_> =
+                container::check_folders(&config, &SystemDisk).iter().map(ToString::to_string).collect();
+            let unreadable =
+                config.proxy.as_ref().and_then(|options| proxy::load_certificate(options, &SystemDisk).err());
+            problems.extend(unreadable.map(|error| error.to_string()));
             for problem in &problems {
                 eprintln!("error: {problem}");
             }

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
+use mqcontainer::proxy::grpc::authority::Mask;
 use mqcontainer::proxy::grpc::frames::{self, FrameError, Frames};
 use mqcontainer::proxy::{Receipt, TransactionId};
 
@@ -17,7 +18,17 @@ fn messages(bytes: &[u8], piece: usize) -> Result<Vec<Bytes>, FrameError> {
     Ok(messages)
 }
 
+fn masked(bytes: &[u8], piece: usize) -> Vec<u8> {
+    let (mut mask, mut bytes) = (Mask::default(), bytes.to_vec());
+    bytes.chunks_mut(piece).for_each(|piece| mask.apply(piece));
+    bytes
+}
+
 fuzz_target!(|bytes: &[u8]| {
+    assert_eq!(masked(bytes, 3), masked(bytes, usize::MAX));
+    let mut sifted = bytes.to_vec();
+    let kept = Mask::default().sift(&mut sifted);
+    assert_eq!(kept == 0, bytes.is_empty());
     assert_eq!(messages(bytes, 3), messages(bytes, usize::MAX));
     assert!(frames::fields(bytes, 1).map(<[u8]>::len).sum::<usize>() <= bytes.len());
     let Ok(text) = std::str::from_utf8(bytes) else { return };

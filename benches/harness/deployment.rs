@@ -224,8 +224,22 @@ impl Deployment {
 
     /// Syncs of commit logs since the start; `None` of servers that do not count them.
     pub fn syncs(&self) -> Option<f64> {
-        let addresses = self.servers.iter().map(Process::http);
-        addresses.map(|address| scrape::sum(address?, "mqcontainer_log_syncs_total", "")).sum()
+        self.sum("mqcontainer_log_syncs_total", "")
+    }
+
+    /// For how long the brokers' own tasks were busy.
+    pub fn turn_seconds(&self) -> Option<f64> {
+        self.sum("mqcontainer_stage_seconds_sum", "stage=\"turn\"")
+    }
+
+    fn sum(&self, name: &str, label: &str) -> Option<f64> {
+        self.servers.iter().map(|server| scrape::sum(server.http()?, name, label)).sum()
+    }
+
+    /// The port of the first broker.
+    pub fn port(&self) -> u16 {
+        let conf = fs::read_to_string(&self.confs[0]).unwrap();
+        conf.lines().find_map(|line| line.strip_prefix("listenPort=")?.parse().ok()).unwrap()
     }
 
     /// The pages of metrics of all broker processes; empty when none answers.

@@ -12,3 +12,13 @@ pub fn publish(folder: &Path, name: &str, content: &str) {
     fs::write(&path, content).unwrap();
     eprintln!("wrote {}", path.display());
 }
+
+/// docs/performance.md ends with this section, which `--bench proxy` writes.
+pub const PROXY_SECTION: &str = "\n## Through the Proxy\n";
+
+/// That page before the section, and from it on.
+pub fn performance_page(docs: &Path) -> (String, String) {
+    let mut page = fs::read_to_string(docs.join("performance.md")).unwrap_or_default();
+    let section = page.split_off(page.find(PROXY_SECTION).unwrap_or(page.len()));
+    (page, section)
+}

@@ -50,11 +50,11 @@ const CLIENT_WARM_UP_SECONDS: u32 = 5;
 struct Arguments {
     /// Names of loads; none means all
     loads: Vec<String>,
-    /// Turns of each broker
-    #[arg(long, default_value_t = 3)]
+    /// Turns of each broker; many short ones, as the speed of a virtual machine changes by the minute
+    #[arg(long, default_value_t = 9)]
     rounds: usize,
     /// Measured seconds of a turn
-    #[arg(long, default_value_t = 30)]
+    #[arg(long, default_value_t = 6)]
     seconds: u32,
     /// Seconds of load before Java's broker is measured
     #[arg(long, default_value_t = 90)]
@@ -110,6 +110,8 @@ fn compare(arguments: &Arguments, load: &Load, java: &str) {
             deployment.pause();
         }
     }
+    let ratios = sides[0].1.iter().zip(&sides[1].1).map(|(ours, javas)| show(ours / javas));
+    println!("{}, round by round: {}", load.name, ratios.collect::<Vec<_>>().join(" "));
     let [ours, javas] = sides.map(|(_, samples)| median(samples).expect("at least one round"));
     println!("{}: {} us of server CPU, Java {} us, ratio {}", load.name, show(ours), show(javas), show(ours / javas));
 }

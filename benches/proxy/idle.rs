@@ -1,6 +1,7 @@
-//! Clients that do nothing: each a connection with a stream of telemetry, as a stock producer keeps it.
+//! Clients that do nothing: each a connection with a stream of telemetry, and of a consumer with a poll that waits.
 
 use std::path::Path;
+use std::task::{Context, Waker};
 
 use bytes::Bytes;
 use h2::client::SendRequest;
@@ -19,6 +20,9 @@ use crate::support::tls::Issued;
 /// Each has a long header of its own. Together they use all of the server's read buffer and table of headers, as hours of short ones would.
 const HEARTBEATS: u32 = 12;
 
+/// Consumers of one group.
+const GROUP_MEMBERS: u32 = 100;
+
 /// Clients that introduce themselves at a time.
 const STARTING_MAX: usize = 32;
 
@@ -27,14 +31,16 @@ const STARTING_MAX: usize = 32;
 pub struct Idle {
     pub clients: u32,
     pub is_tls: bool,
+    pub are_consumers: bool,
     pub before_mib: f64,
     pub after_mib: f64,
 }
 
-pub fn measure(program: &Path, clients: u32, is_tls: bool) -> Idle {
+pub fn measure(program: &Path, clients: u32, is_tls: bool, are_consumers: bool) -> Idle {
     let folder = tempfile::tempdir().unwrap();
     let issued = Issued::new(folder.path()).unwrap();
-    let server = Server::ours(program, &format!("{}channelExpiredTimeout = \"1h\"\n", issued.keys));
+    let patient = "channelExpiredTimeout = \"1h\"\ngrpcClientConsumerMaxLongPollingTimeoutMillis = \"2m\"\n";
+    let server = Server::ours(program, &format!("{}{patient}", issued.keys));
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
         let (before_mib, mut starting, mut open) = (server.memory_mib(), JoinSet::new(), Vec::new());
         for number in 0..clients {
@@ -44,14 +50,17 @@ pub fn measure(program: &Path, clients: u32, is_tls: bool) -> Idle {
                 true => http2(issued.handshake(socket).await.unwrap()).await,
                 false => http2(socket).await,
             };
-            starting.spawn(introduce(calls, number));
+            starting.spawn(introduce(calls, number, are_consumers));
             if starting.len() == STARTING_MAX {
                 open.push(starting.join_next().await.unwrap().unwrap());
             }
         }
         open.extend(starting.join_all().await);
-        assert!(open.iter().all(|(_, responses)| !responses.is_end_stream()), "the first ones have expired meanwhile");
-        Idle { clients, is_tls, before_mib, after_mib: server.memory_mib() }
+        for (_, responses) in open.iter_mut().flatten() {
+            let said = responses.poll_data(&mut Context::from_waker(Waker::noop()));
+            assert!(said.is_pending(), "a stream does not wait any more: {said:?}");
+        }
+        Idle { clients, is_tls, are_consumers, before_mib, after_mib: server.memory_mib() }
     })
 }
 
@@ -63,18 +72,38 @@ async fn http2(socket: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> 
 
 type Call = (SendStream<Bytes>, RecvStream);
 
-/// Settings and heartbeats; returns the stream of telemetry.
-async fn introduce(mut calls: SendRequest<Bytes>, number: u32) -> Call {
-    let client_type = api::ClientType::Producer.into();
-    let publishing = api::Publishing { topics: vec!["grpc".into()], ..Default::default() };
-    let pub_sub = Some(settings::PubSub::Publishing(publishing));
-    let settings = api::Settings { client_type: Some(client_type), pub_sub, ..Default::default() };
+/// Settings and heartbeats; returns the streams that stay open.
+async fn introduce(mut calls: SendRequest<Bytes>, number: u32, is_consumer: bool) -> Vec<Call> {
+    let topic = || api::Resource::from("grpc");
+    let group = || is_consumer.then(|| format!("idle-{}", number / GROUP_MEMBERS).as_str().into());
+    let (client_type, pub_sub) = if is_consumer {
+        let subscriptions = vec![api::SubscriptionEntry { topic: Some(topic()), expression: None }];
+        let subscription = api::Subscription { group: group(), subscriptions, ..Default::default() };
+        (api::ClientType::PushConsumer.into(), settings::PubSub::Subscription(subscription))
+    } else {
+        let publishing = api::Publishing { topics: vec![topic()], ..Default::default() };
+        (api::ClientType::Producer.into(), settings::PubSub::Publishing(publishing))
+    };
+    let settings = api::Settings { client_type: Some(client_type), pub_sub: Some(pub_sub), ..Default::default() };
     let command = api::TelemetryCommand { status: None, command: Some(telemetry_command::Command::Settings(settings)) };
-    let telemetry = call(&mut calls, "Telemetry", (number, 0), &command).await;
+    let mut open = vec![call(&mut calls, "Telemetry", (number, 0), &command).await];
     for beat in 1..=HEARTBEATS {
-        drop(call(&mut calls, "Heartbeat", (number, beat), &api::HeartbeatRequest { group: None, client_type }).await);
+        drop(
+            call(&mut calls, "Heartbeat", (number, beat), &api::HeartbeatRequest { group: group(), client_type }).await,
+        );
     }
-    telemetry
+    if is_consumer {
+        let message_queue = Some(api::MessageQueue { topic: Some(topic()), ..Default::default() });
+        let poll = api::ReceiveMessageRequest {
+            group: group(),
+            message_queue,
+            batch_size: 32,
+            auto_renew: true,
+            ..Default::default()
+        };
+        open.push(call(&mut calls, "ReceiveMessage", (number, 0), &poll).await);
+    }
+    open
 }
 
 async fn call(
@@ -92,6 +121,9 @@ async fn call(
     let (response, mut requests) = calls.send_request(head.body(()).unwrap(), false).unwrap();
     requests.send_data(frames::framed(message).into(), method != "Telemetry").unwrap();
     let mut responses = response.await.unwrap().into_body();
+    if method == "ReceiveMessage" {
+        return (requests, responses);
+    }
     // Behind the five bytes of its frame every response begins with a status, which is all that this one has.
     let first = api::HeartbeatResponse::decode(responses.data().await.unwrap().unwrap().slice(5..)).unwrap();
     assert_eq!(first.status.unwrap().code(), api::Code::Ok);

@@ -3,10 +3,10 @@
 //! ```text
 //! both servers start and are warmed; for each round, for each server: send -> send at a fixed rate -> receive and ack -> send by remoting
 //! a new server of ours for plaintext and for TLS: memory before and with idle clients
-//! medians over the rounds -> docs/bench/proxy.md, docs/bench/proxy.json
+//! medians over the rounds -> docs/bench/proxy.md, docs/bench/proxy.json, the last section of docs/performance.md
 //! ```
 //!
-//!     cargo bench --bench proxy                  needs java and mvn; about 7 minutes
+//!     cargo bench --bench proxy                  needs java and mvn; about 8 minutes
 //!     cargo bench --bench proxy -- --quick       one short round into target/, to see whether it works
 //!     cargo bench --bench proxy -- --rounds 0    only idle clients, without Java
 //!
@@ -31,7 +31,7 @@ use std::time::Instant;
 use clap::Parser;
 use serde::Serialize;
 
-use harness::figures::{publish, show};
+use harness::figures::{PROXY_SECTION, performance_page, publish, show};
 use harness::machine::{self, Machine};
 use harness::table::{Figure, Table};
 use load::{Client, Measured};
@@ -44,10 +44,10 @@ const RATE: u32 = 1000;
 #[derive(Parser)]
 struct Arguments {
     /// Turns of each server; medians are reported
-    #[arg(long, default_value_t = 3)]
+    #[arg(long, default_value_t = 5)]
     rounds: usize,
     /// Seconds of each load
-    #[arg(long, default_value_t = 8.0)]
+    #[arg(long, default_value_t = 6.0)]
     seconds: f64,
     /// Seconds of load on Java's server before that; they warm the client too
     #[arg(long, default_value_t = 150.0)]
@@ -80,13 +80,21 @@ struct Sample {
     memory_mib: f64,
 }
 
+const SEND: &str = "gRPC: CPU of a send";
+const RECEIVE: &str = "gRPC: CPU of a message received and acknowledged";
+const P99: &str = "gRPC: p99 at 1,000 sends/s";
+const DIRECT: &str = "remoting to the broker: CPU of a send";
+
+/// Figures, and the most that each is to be of Java's.
+const GOALS: [(&str, f64); 3] = [(SEND, 0.2), (RECEIVE, 0.2), (P99, 0.25)];
+
 const FIGURES: &[Figure<Sample, Option<f64>>] = &[
-    ("gRPC: CPU of a send", "us", |sample| sample.send.cpu_micros),
-    ("gRPC: CPU of a message received and acknowledged", "us", |sample| sample.receive.cpu_micros),
+    (SEND, "us", |sample| sample.send.cpu_micros),
+    (RECEIVE, "us", |sample| sample.receive.cpu_micros),
     ("gRPC: sends", "1/s", |sample| Some(sample.send.rate)),
     ("gRPC: p50 at 1,000 sends/s", "ms", |sample| Some(sample.paced.p50_millis)),
-    ("gRPC: p99 at 1,000 sends/s", "ms", |sample| Some(sample.paced.p99_millis)),
-    ("remoting to the broker: CPU of a send", "us", |sample| sample.direct.cpu_micros),
+    (P99, "ms", |sample| Some(sample.paced.p99_millis)),
+    (DIRECT, "us", |sample| sample.direct.cpu_micros),
     ("remoting through the Proxy: CPU of a send", "us", |sample| sample.forwarded.as_ref()?.cpu_micros),
     ("resident memory afterwards", "MiB", |sample| Some(sample.memory_mib)),
     ("load average of the machine", "", |sample| Some(sample.load_average)),
@@ -99,12 +107,17 @@ fn main() {
     }
     mqcontainer::env::raise_file_limit();
     let samples = if arguments.rounds > 0 { compare(&arguments) } else { Vec::new() };
-    let idle = [false, true].map(|is_tls| idle::measure(&arguments.server, arguments.clients, is_tls));
+    let idle = [(false, false), (false, true), (true, false), (true, true)]
+        .map(|(is_tls, are_consumers)| idle::measure(&arguments.server, arguments.clients, is_tls, are_consumers));
     let page = page(&samples, &idle);
     println!("{page}");
     let folder = match arguments.quick || samples.is_empty() {
         true => Path::new(env!("CARGO_TARGET_TMPDIR")).join("proxy"),
-        false => Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/bench"),
+        false => {
+            let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs");
+            publish(&docs, "performance.md", &(performance_page(&docs).0 + &summary(&table(&samples))));
+            docs.join("bench")
+        }
     };
     publish(&folder, "proxy.md", &page);
     publish(&folder, "proxy.json", &format!("{:#}\n", serde_json::json!({ "samples": samples, "idle": idle })));
@@ -134,13 +147,42 @@ fn compare(arguments: &Arguments) -> Vec<Sample> {
     // The clients connect.
     turn(&ours, 1.0);
     turn(&java, 1.0);
-    (0..arguments.rounds).flat_map(|_| [&ours, &java]).map(|server| turn(server, arguments.seconds)).collect()
+    let turns = (0..arguments.rounds).flat_map(|_| [(&ours, &java), (&java, &ours)]);
+    turns
+        .map(|(server, other)| {
+            other.paused(|| {
+                // What has come due while it was stopped is not counted.
+                turn(server, 0.5);
+                turn(server, arguments.seconds)
+            })
+        })
+        .collect()
+}
+
+fn table(samples: &[Sample]) -> Table<Kind> {
+    Table::new(&[Kind::Ours, Kind::Java], samples, |sample| sample.kind, FIGURES)
+}
+
+fn summary(table: &Table<Kind>) -> String {
+    let more = |kind| show(table.median(SEND, kind).unwrap() - table.median(DIRECT, kind).unwrap());
+    let [ours, java] = [Kind::Ours, Kind::Java].map(more);
+    let mut text = format!(
+        "{PROXY_SECTION}\nWritten by `cargo bench --bench proxy`: [load, machine and all figures](bench/proxy.md). \
+         A send over gRPC costs the server {ours} us more than one over remoting, and Java's {java} us more.\n\n\
+         | share of Java's | at most | measured | reached |\n|---|---|---|---|\n"
+    );
+    for (name, bound) in GOALS {
+        let share = table.ratio(name, Kind::Ours, Kind::Java).unwrap();
+        let reached = if share <= bound { "yes" } else { "**no**" };
+        let _ = writeln!(text, "| {name} | {bound} | {} | {reached} |", show(share));
+    }
+    text
 }
 
 const COMPARED: &str = "
 ## Beside Java's
 
-A Proxy and one broker in one process, ours and Java 5.5.0's in local mode, in turns. The stock Java clients run on the same machine:
+A Proxy and one broker in one process, ours and Java 5.5.0's in local mode, in turns while the other is stopped. The stock Java clients run on the same machine:
 16 threads that each wait for their answer, 1 KiB, plaintext, 32 messages a receive and one an ack. CPU is that of the whole server
 for one message; latency counts from when a send was due and includes the client's own time. Medians of the rounds.
 
@@ -149,7 +191,8 @@ for one message; latency counts from when a send was due and includes the client
 const IDLE: &str = "
 ## Idle clients
 
-Each is a connection with an open stream of telemetry on which a producer's settings were exchanged, after enough heartbeats to fill its buffers.
+Each is a connection with an open stream of telemetry on which settings were exchanged, after enough heartbeats to fill its buffers.
+A consumer has a waiting poll too, and the broker knows it as a member of its group.
 Memory is what is resident of a process with a Proxy and one broker, without the kernel's for sockets.
 
 | clients | before, MiB | with them, MiB | each, KiB |
@@ -161,16 +204,20 @@ fn page(samples: &[Sample], idle: &[idle::Idle]) -> String {
     let mut text =
         format!("# What the Proxy costs\n\nWritten by `{command}`. [Raw figures](proxy.json).\n{machine}.\n");
     if !samples.is_empty() {
-        let table = Table::new(&[Kind::Ours, Kind::Java], samples, |sample| sample.kind, FIGURES);
         text += COMPARED;
-        text += &table.markdown(|kind| format!("{kind:?}"), Some((Kind::Ours, Kind::Java)));
+        text += &table(samples).markdown(|kind| format!("{kind:?}"), Some((Kind::Ours, Kind::Java)));
     }
     text += IDLE;
     for idle in idle {
         let each = (idle.after_mib - idle.before_mib) * 1024.0 / f64::from(idle.clients);
         let cells = [idle.before_mib, idle.after_mib, each].map(show).join(" | ");
-        let _ =
-            writeln!(text, "| {} {} | {cells} |", idle.clients, if idle.is_tls { "with TLS" } else { "in plaintext" });
+        let kind = if idle.are_consumers { "consumers" } else { "producers" };
+        let _ = writeln!(
+            text,
+            "| {} {kind} {} | {cells} |",
+            idle.clients,
+            if idle.is_tls { "with TLS" } else { "in plaintext" }
+        );
     }
     text
 }

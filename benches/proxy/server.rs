@@ -78,6 +78,14 @@ impl Server {
         self.folder.path()
     }
 
+    /// Stops it while another one is measured.
+    pub fn paused<T>(&self, work: impl FnOnce() -> T) -> T {
+        self.process.pause();
+        let result = work();
+        self.process.resume();
+        result
+    }
+
     pub fn cpu(&self) -> Duration {
         self.process.usage().cpu
     }

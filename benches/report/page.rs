@@ -6,7 +6,7 @@ use std::path::Path;
 use crate::goals::{self, Bound, Goal};
 use crate::harness::chart::{LESS, MORE, Panel, Picture, marks};
 use crate::harness::deployment::Kind;
-use crate::harness::figures::{publish, show};
+use crate::harness::figures::{performance_page, publish, show};
 use crate::results::Results;
 use crate::rows::{self, Hog, Mode, Work};
 
@@ -55,6 +55,7 @@ pub fn write(results: &Results, out: &Path) {
     page += &reads(results);
     page += &fleet(results);
     page += &starts(results);
+    page += &performance_page(out).1;
     let write = |name: &str, content: &str| publish(out, name, content);
     write("performance.md", &page);
     write("bench/performance-cpu.svg", &cpu_picture(results));

@@ -198,7 +198,7 @@ impl Peer {
 
     /// Closes the connection to a server; the next request makes a new one.
     pub fn hang_up(&self, address: &str) {
-        self.client.close(address, "nobody waits for its answers any more");
+        self.client.forget(address, "nobody waits for its answers any more");
     }
 
     /// Sends one message to queue 0; returns its queue offset.
@@ -375,3 +375,6 @@ pub async fn until<F: Future<Output = bool>>(what: &str, mut condition: impl FnM
     };
     assert!(tokio::time::timeout(DEADLINE, waiting).await.is_ok(), "still not: {what}");
 }
+
+/// Keys of a broker that refuses no send because the machine has stood still for a moment.
+pub const PATIENT: &str = "waitTimeMillsInSendQueue = \"1h\"\nosPageCacheBusyTimeOutMills = \"1h\"\n";

@@ -77,6 +77,11 @@ impl Process {
         Ok(self.child.wait()?)
     }
 
+    /// Its name in /proc.
+    pub fn pid(&self) -> u32 {
+        self.child.id()
+    }
+
     /// Sends it a signal.
     pub fn signal(&self, signal: Signal) -> Outcome<()> {
         Ok(rustix::process::kill_process(Pid::from_child(&self.child), signal)?)

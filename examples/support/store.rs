@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mqcontainer::config::Config;
+use mqcontainer::config::{Broker, Config};
 use mqcontainer::container;
 use mqcontainer::protocol::ids::{Millis, PhysicalOffset, QueueId};
 use mqcontainer::store::{NewMessage, Options};
@@ -29,10 +29,15 @@ pub fn message(topic: &str, queue: i32, properties: Bytes) -> NewMessage {
     }
 }
 
-/// Options of a broker that keeps everything in `root`, with these lines in its table.
-pub fn options(root: &Path, lines: &str) -> Outcome<Options> {
+/// A broker that keeps everything in `root`, with these lines in its table.
+pub fn broker(root: &Path, lines: &str) -> Outcome<Broker> {
     let text = configuration(root, 10_811, 9_876, &(broker_table("measured", 10_911) + lines));
     let (config, _warnings) = Config::load(&root.join("container.toml"), text.as_bytes(), &container::outside())?;
-    let broker = config.brokers.first().ok_or("there is no broker")?;
-    Ok(Options::new(broker.store.clone(), broker.delay_levels.clone()))
+    Ok(config.brokers.into_iter().next().ok_or("there is no broker")?)
+}
+
+/// The options of its store.
+pub fn options(root: &Path, lines: &str) -> Outcome<Options> {
+    let broker = broker(root, lines)?;
+    Ok(Options::new(broker.store, broker.delay_levels))
 }

@@ -10,7 +10,7 @@ use crate::protocol::command::Command;
 use crate::protocol::ids::{BrokerIdentity, Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::raft::{MemberId, Message, Term};
 use crate::raft::HardState;
-use crate::remoting::ConnectionId;
+use crate::remoting::{ConnectionId, Unbuilt};
 use crate::store::{Append, NewMessage};
 
 use super::answers::waiters::Goal;
@@ -19,6 +19,7 @@ use super::consumption::pending_pulls::Pull;
 use super::controlled::{self, ReplicaFile};
 use super::error::Error;
 use super::group::Presence;
+use super::requests::plain::Accepted;
 use super::requests::query::Query;
 use super::requests::reply::Reply;
 use super::role::joining::Question;
@@ -45,6 +46,15 @@ pub enum Action {
         messages: Append,
         /// What to do with the result.
         then: AfterAppend,
+    },
+    /// The same for a plain send; comes back through `Core::plain_appended`.
+    AppendPlain(Accepted),
+    /// Answer a send with what is still to be built.
+    Acknowledge {
+        /// Who waits.
+        to: RequestId,
+        /// What the answer is made of.
+        answer: Box<dyn Unbuilt>,
     },
     /// Read a queue for a pull. Found messages are answered by the reader; anything else comes back as
     /// `Event::NothingPulled`.
@@ -271,7 +281,7 @@ pub enum Cleaning {
 #[derive(Debug)]
 pub enum AfterAppend {
     /// A producer waits.
-    Send(super::requests::send::Sent),
+    Send(Box<super::requests::send::Sent>),
     /// A transaction ends, or its half message is copied.
     Transaction(Box<super::transactions::Written>),
     /// A consumer has answered a message.

@@ -15,6 +15,7 @@ use crate::config::Role;
 use crate::protocol::codes::response;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Moment, PhysicalOffset};
+use crate::remoting::Unbuilt;
 
 use super::action::{Action, ConfigFile, RequestId};
 use super::answers::copies::Revisions;
@@ -54,6 +55,20 @@ impl Core {
             After::Noted { goal, end } => self.wait_for_log(goal, end, Stored { to, response, since, is_note: true }),
             After::Changed(file) => self.answer_when_copied(Change::Table(file), to, response, actions),
         }
+    }
+
+    /// The same for stored messages whose answer is not built yet. It stays so if there is nothing to wait for.
+    pub(super) fn acknowledge(
+        &mut self,
+        to: RequestId,
+        answer: Box<dyn Unbuilt>,
+        (goal, end): (Goal, PhysicalOffset),
+        actions: &mut Vec<Action>,
+    ) {
+        if goal.is_reached_at_once() && self.slaves_for(Change::Message) == 0 && self.is_saved(ConfigFile::Topics) {
+            return actions.push(Action::Acknowledge { to, answer });
+        }
+        self.answer(to, Answer { response: answer.build(), after: After::Stored { goal, end } }, actions);
     }
 
     fn wait_for_log(&mut self, goal: Goal, end: PhysicalOffset, waiting: Stored) {
@@ -132,11 +147,7 @@ impl Core {
             };
         }
         let options = &self.turn.config.replication;
-        let slaves = match self.turn.role {
-            Role::SyncMaster => (options.in_sync as usize).saturating_sub(1),
-            Role::AsyncMaster | Role::Slave | Role::Dledger => 0,
-        };
-        let slaves = self.slaves_for_tables(change == Change::Message).unwrap_or(slaves);
+        let slaves = self.slaves_for(change);
         let current = self.revisions();
         if self.answers.copies.are_made(self.turn.time.steady, slaves, current) {
             return self.answer_when_safe(change, to, response, actions);
@@ -144,6 +155,15 @@ impl Core {
         let patience = i64::try_from(options.slave_timeout.as_millis()).unwrap_or(i64::MAX);
         let patience = if change == Change::Message { patience } else { patience.min(TABLE_MILLIS_MAX) };
         self.answers.copies.wait(slaves, current, self.turn.time.steady.plus(patience), (to, change, response));
+    }
+
+    /// How many slaves are to have the tables before such a change is answered.
+    fn slaves_for(&self, change: Change) -> usize {
+        let slaves = match self.turn.role {
+            Role::SyncMaster => (self.turn.config.replication.in_sync as usize).saturating_sub(1),
+            Role::AsyncMaster | Role::Slave | Role::Dledger => 0,
+        };
+        self.slaves_for_tables(change == Change::Message).unwrap_or(slaves)
     }
 
     /// Slaves have more of the tables, or were waited for long enough.
@@ -170,13 +190,17 @@ impl Core {
                 let is_dirty = self.catalogue.topics.is_dirty();
                 self.answers.files.answer_when_saved(ConfigFile::Topics, is_dirty, to, response)
             }
-            Change::Table(file) if self.is_dirty(file) || self.answers.files.is_writing(file) => {
+            Change::Table(file) if !self.is_saved(file) => {
                 self.answers.files.answer_after(file, to, response);
                 None
             }
             Change::Table(_) => Some(response),
         };
         actions.extend(answer.map(|response| Action::Reply { to, response }));
+    }
+
+    fn is_saved(&self, file: ConfigFile) -> bool {
+        !self.is_dirty(file) && !self.answers.files.is_writing(file)
     }
 
     fn is_dirty(&self, file: ConfigFile) -> bool {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::Broker;
+use crate::ordered::Sorting;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Millis, Moment, Now, PhysicalOffset};
@@ -108,8 +109,6 @@ pub struct Core {
     pub(super) topics_seen: Option<u64>,
     pub(super) early: Early,
     pub(super) unique_ids: UniqueIds,
-    /// Memory for the ids that the answer to a send names.
-    pub(super) message_ids: String,
     /// Turns of queues for producers that leave the choice to the broker.
     pub(super) queue_turn: i32,
     /// The end of the log at the start.
@@ -186,7 +185,6 @@ impl Core {
             topics_seen: None,
             early: Early::default(),
             unique_ids,
-            message_ids: String::new(),
             queue_turn: 0,
             initial_end,
             config_version: DataVersion::new(now),
@@ -202,6 +200,8 @@ impl Core {
         match event {
             Event::Request { id, client, command } => self.request(now, id, &client, command, actions),
             Event::Closed(connection) => self.connection_closed(connection, actions),
+            Event::Congested(connection) => self.pops.set_congested(connection, true),
+            Event::Relieved(connection) => self.pops.set_congested(connection, false),
             Event::Pulled(pulled) => self.pulled(&pulled),
             Event::Pop(scanned) => pop::scanned(self, scanned, actions),
             Event::NothingPulled { pull, read } => self.nothing_pulled(pull, &read, actions),
@@ -517,7 +517,7 @@ impl Core {
         let (changed, consumers) = self.clients.consumers.expire(now);
         notify(&self.catalogue, &self.turn, &changed, actions);
         silent.extend(consumers);
-        silent.sort_unstable();
+        silent.order();
         silent.dedup();
         let reason = "no heartbeat for 120 s";
         actions.extend(silent.into_iter().map(|connection| Action::Disconnect { connection, reason }));

@@ -142,6 +142,12 @@ pub enum Error {
         /// Its name.
         broker: String,
     },
+    /// A slave is asked to end a transaction or to recall a timer.
+    #[error("this broker is a slave of {broker}: transactions are ended and timers recalled at the master")]
+    SlaveDoesNotSettle {
+        /// Its name.
+        broker: String,
+    },
     /// The broker does not take part in its group yet.
     #[error(
         "service not available now: this broker joins its group and waits for {waits_for}; the client retries elsewhere"
@@ -389,6 +395,7 @@ impl Error {
             Error::RecallIllegal { .. } => response::ILLEGAL_OPERATION,
             Error::CodeUnknown { .. } | Error::LeftOut { .. } => response::REQUEST_CODE_NOT_SUPPORTED,
             Error::Busy { .. } | Error::Late { .. } | Error::SlaveNotReadable { .. } => response::SYSTEM_BUSY,
+            Error::SlaveDoesNotSettle { .. } => response::SLAVE_NOT_AVAILABLE,
             Error::SlaveNotWritable { .. }
             | Error::NotLeader { .. }
             | Error::NotMaster { .. }

@@ -33,6 +33,10 @@ pub enum Event {
     },
     /// A connection has ended.
     Closed(ConnectionId),
+    /// A peer has more answers waiting than it takes.
+    Congested(ConnectionId),
+    /// It has taken most of them, or has gone.
+    Relieved(ConnectionId),
     /// A reader answered a pull with messages.
     Pulled(Pulled),
     /// The store was read for those who pop.

@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use crate::config::StoreOptions;
 use crate::env::Disk;
+use crate::ordered::set_of;
 use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::ids::Millis;
 use crate::protocol::json::JsonError;
@@ -258,7 +259,7 @@ impl Core {
             group.map(Arc::from)
         });
         let positioned = self.consumption.offsets.iter().map(|(key, _)| Arc::clone(&key.group));
-        let names: BTreeSet<Arc<str>> = retried.chain(positioned).collect();
+        let names: BTreeSet<Arc<str>> = set_of(retried.chain(positioned));
         let missing =
             names.iter().filter(|name| self.catalogue.groups.get(name).is_none()).cloned().collect::<Vec<_>>();
         missing.iter().filter(|name| self.catalogue.groups.find_or_create(now, name, true).is_some()).count()

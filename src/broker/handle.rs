@@ -20,6 +20,7 @@ use super::controlled::ReplicaStatus;
 use super::error::Error;
 use super::group::Presence;
 use super::raft::RaftStatus;
+use super::requests::plain::PlainSend;
 use super::snapshot::{Cursor, Piece};
 use super::stages::Stages;
 use super::survey::{Begun, Survey};
@@ -28,7 +29,7 @@ use super::survey::{Begun, Survey};
 #[derive(Clone)]
 pub struct Handle {
     identity: Arc<BrokerIdentity>,
-    mailbox: Sender<Request>,
+    mailbox: Sender<Mail>,
     control: Sender<Control>,
     refused: Arc<AtomicU64>,
     missed: Arc<AtomicBool>,
@@ -38,6 +39,12 @@ pub struct Handle {
     copying: watch::Receiver<Option<Copying>>,
     replica: watch::Receiver<Option<ReplicaStatus>>,
     pub(super) survey: Arc<Survey>,
+}
+
+/// A request in the mailbox, with what its connection's task could do for it.
+pub(super) struct Mail {
+    pub(super) request: Request,
+    pub(super) plain: Option<Box<PlainSend>>,
 }
 
 /// A broker that has just been started.
@@ -88,7 +95,7 @@ pub(super) enum Control {
 impl Handle {
     pub(super) fn new(
         identity: Arc<BrokerIdentity>,
-        mailbox: Sender<Request>,
+        mailbox: Sender<Mail>,
         (control, missed): (Sender<Control>, Arc<AtomicBool>),
         mailbox_limit: usize,
         (stages, posts, copying): (Arc<Stages>, Sender<raft::Event>, watch::Receiver<Option<Copying>>),
@@ -176,9 +183,10 @@ impl Service for Handle {
             request.reply.answer(Error::Late { reason }.to_response());
             return;
         }
-        let (request, error) = match self.mailbox.try_send(request) {
+        let plain = PlainSend::of(&request.command, request.connection.remote());
+        let (request, error) = match self.mailbox.try_send(Mail { request, plain }) {
             Ok(()) => return,
-            Err(TrySendError::Full(request)) => {
+            Err(TrySendError::Full(Mail { request, .. })) => {
                 self.refused.fetch_add(1, Ordering::Relaxed);
                 let reason = format!(
                     "broker {} is busy: its mailbox of {} requests is full, try again",
@@ -186,7 +194,7 @@ impl Service for Handle {
                 );
                 (request, Error::Busy { reason })
             }
-            Err(TrySendError::Closed(request)) => {
+            Err(TrySendError::Closed(Mail { request, .. })) => {
                 (request, Error::Busy { reason: format!("broker {} is stopping, try another one", self.identity) })
             }
         };

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::ordered::OrderedMap;
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
-use crate::protocol::topic_name;
+use crate::protocol::{lite, topic_name};
 use crate::store::{Patience, ReadError, View};
 
 use super::consumption::leases::InFlight;
@@ -39,7 +39,7 @@ pub struct GroupLag {
 
 impl GroupLag {
     /// Adds the lag of another topic of the group.
-    fn merge(&mut self, other: &GroupLag) {
+    pub(super) fn merge(&mut self, other: &GroupLag) {
         self.lag_messages += other.lag_messages;
         self.inflight_messages += other.inflight_messages;
         self.ready_messages += other.ready_messages;
@@ -54,6 +54,8 @@ impl GroupLag {
 pub(super) struct Consumed {
     pub(super) pair: TopicGroup,
     pub(super) is_system: bool,
+    /// It is a part of what the group has of a parent of lite topics.
+    pub(super) is_lite: bool,
     pub(super) queues: i32,
     pub(super) committed: QueueOffsets,
     pub(super) handed_out: QueueOffsets,
@@ -80,7 +82,7 @@ impl Consumed {
         let TopicGroup { topic, group } = &self.pair;
         let mut lag = GroupLag {
             group: Arc::clone(group),
-            topic: Arc::clone(topic),
+            topic: lite::split(topic).map_or_else(|| Arc::clone(topic), |(parent, _)| parent.into()),
             is_retry: topic_name::is_retry(topic),
             is_system: self.is_system,
             lag_messages: 0,

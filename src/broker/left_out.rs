@@ -4,14 +4,18 @@ use super::catalogue::topics::Topics;
 use super::error::Error;
 use super::turn::Turn;
 use crate::env::Disk;
+use crate::protocol::body::timer::TimerCheckpoint;
 use crate::protocol::codes::request;
-use crate::protocol::ids::QueueId;
+use crate::protocol::ids::{QueueId, QueueOffset};
 use crate::protocol::{json, lite, topic_name};
+use crate::store::Patience;
 
 /// Names in one line of the log.
 const NAMED_MAX: usize = 10;
 /// Where Java keeps static topics.
 const MAPPINGS: &str = "topicQueueMapping.json";
+/// Java's wheel takes a timer in sooner than this, unless it leaves timers to RocksDB.
+const WHEEL_LAG_MILLIS: i64 = 10_000;
 
 /// Folders of a store that are a RocksDB only when Java was told so, with what that means. `rocksdbstore` is always one.
 const DATABASES: [(&[&str], &str); 3] = [
@@ -87,6 +91,14 @@ pub(super) fn in_store(disk: &dyn Disk, topics: &Topics, turn: &Turn) -> Vec<Str
             "half messages of the RocksDB engine, about which no producer is asked. Let Java end those that are open",
         ),
         (
+            timers_beside_wheel(disk, turn)
+                .map(|from| format!("{} from {from}", topic_name::WHEEL_TIMER))
+                .into_iter()
+                .collect(),
+            "timers that Java's wheel has not seen, as with timerRocksDBEnable. None is lost, but those that RocksDB has delivered come \
+             again. To avoid that at other brokers, move them when retention has taken those timers (mqadmin switchTimerEngine ends new ones)",
+        ),
+        (
             holding(|topic| topic_name::is_lmq(topic) && lite::split(topic).is_none()),
             "light message queues that are no lite topics, and are not served. Consume their messages from the topics they were sent to",
         ),
@@ -100,6 +112,18 @@ pub(super) fn in_store(disk: &dyn Disk, topics: &Topics, turn: &Turn) -> Vec<Str
         format!("this store holds {meaning} ({}{more})", names[..names.len().min(NAMED_MAX)].join(", "))
     };
     found.into_iter().filter(|(names, _)| !names.is_empty()).map(sentence).collect()
+}
+
+/// The first timer that Java's wheel has left lying while its time went on.
+fn timers_beside_wheel(disk: &dyn Disk, turn: &Turn) -> Option<QueueOffset> {
+    let range =
+        Some(turn.view.queue_range(topic_name::WHEEL_TIMER, QueueId(0))).filter(|range| range.min < range.max)?;
+    let bytes = disk.read(&turn.config.store.config_dir().join("timercheck")).ok()?;
+    // A checkpoint of ours goes on behind Java's numbers.
+    let (java, _) = TimerCheckpoint::decode(&bytes).filter(|(_, rest)| rest.iter().all(|byte| *byte == 0))?;
+    let first = QueueOffset(java.master_queue_offset).max(range.min);
+    let stored = turn.view.store_time(topic_name::WHEEL_TIMER, QueueId(0), first, Patience::MayBlock).ok()??;
+    (java.last_read.since(stored) > WHEEL_LAG_MILLIS).then_some(first)
 }
 
 fn static_topics(mappings: &[u8]) -> Option<Vec<String>> {
@@ -127,6 +151,22 @@ mod tests {
             let answer = bench.ask(code, &[], "");
             assert!(answer.code == 3 && answer.remark.unwrap().contains(name), "{name}");
         }
+    }
+
+    #[test]
+    fn timers_that_java_has_left_to_rocksdb_are_named() {
+        let mut bench = Bench::new();
+        bench.create_topic("t");
+        assert_eq!(bench.produce("t", 0, "m", "TIMER_DELAY_SEC\u{1}9\u{2}").code, 0);
+        let core = &bench.machine.core;
+        std::fs::create_dir_all(core.turn.config.store.config_dir()).unwrap();
+        let said = [(0, 60_000), (0, 1_000), (1, 60_000)].map(|(master_queue_offset, later)| {
+            let java =
+                TimerCheckpoint { master_queue_offset, last_read: bench.now.wall.plus(later), ..Default::default() };
+            std::fs::write(core.turn.config.store.config_dir().join("timercheck"), java.encode()).unwrap();
+            in_store(&SystemDisk, &core.catalogue.topics, &core.turn).concat().contains("timerRocksDBEnable")
+        });
+        assert_eq!(said, [true, false, false]);
     }
 
     #[test]

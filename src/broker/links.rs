@@ -39,11 +39,17 @@ pub(super) struct LinkTasks<'a> {
 
 impl LinkTasks<'_> {
     /// Copies the tables of the master, wherever it is.
-    pub(super) fn copy_tables(&self, client: Client, upstream: watch::Receiver<Upstream>, results: Sender<Inbound>) {
+    pub(super) fn copy_tables(
+        &self,
+        client: Client,
+        upstream: watch::Receiver<Upstream>,
+        acts: watch::Receiver<bool>,
+        results: Sender<Inbound>,
+    ) {
         if self.role.0 == Role::Slave {
             let clock = Arc::clone(&self.env.clock);
             let follower =
-                Follower::new((self.config, self.role.1), (client, upstream, self.log.clone()), results, clock);
+                Follower::new((self.config, self.role.1), (client, upstream, self.log.clone()), (acts, results), clock);
             drop(self.env.tasks.spawn(TaskKind::Slave, self.owner, follower.run()));
         }
     }

@@ -9,19 +9,23 @@
 //! Whoever owns a machine (the actor, tests, simulators) gives it inputs and carries out what it cannot do by itself ([`Host`]); none of them
 //! knows the order.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::env::Disk;
 use crate::protocol::ids::{Moment, Now};
 use crate::raft;
+use crate::remoting::Unbuilt;
 use crate::replication::Incoming;
 use crate::replication::sender::LogState;
-use crate::store::{self, Append, Job, JobDone, Store};
+use crate::store::{self, Append, Entry, Job, JobDone, Store};
 
-use super::action::{Action, AfterAppend, Cleaning, ConfigFile};
+use super::action::{Action, AfterAppend, Cleaning, ConfigFile, RequestId};
 use super::copying::{Refused, copy};
 use super::core::Core;
 use super::event::Event;
+use super::requests::plain::{Accepted, PlainSend};
+use super::turn::Turn;
 
 /// What must be on disk before a table is.
 pub type Before = Box<dyn FnOnce(&dyn Disk) -> Result<(), store::Error> + Send>;
@@ -48,6 +52,10 @@ pub trait Host {
     fn write<T>(&mut self, writing: Writing, work: impl FnOnce() -> T) -> (T, Duration);
     /// Carries out what concerns others than the machine; what comes of it is an input of a later turn.
     fn act(&mut self, core: &Core, action: Action);
+    /// Answers a send. A host with other tasks leaves the building to one of them.
+    fn acknowledge(&mut self, core: &Core, to: RequestId, answer: Box<dyn Unbuilt>) {
+        self.act(core, Action::Reply { to, response: answer.build() });
+    }
     /// What has come of actions at once, so that no other turn is needed for it.
     fn heard(&mut self) -> Option<Event> {
         None
@@ -75,7 +83,7 @@ pub enum Input {
 pub struct Inputs {
     members: Vec<raft::Event>,
     news: Vec<Input>,
-    clients: Vec<Event>,
+    clients: Vec<(Event, Option<Box<PlainSend>>)>,
 }
 
 impl Inputs {
@@ -89,9 +97,18 @@ impl Inputs {
     pub fn push(&mut self, input: Input) {
         match input {
             Input::Event(Event::Raft(event)) => self.members.push(event),
-            Input::Event(event @ (Event::Request { .. } | Event::Closed(_))) => self.clients.push(event),
+            Input::Event(Event::Request { id, client, command }) => {
+                let plain = PlainSend::of(&command, client.remote);
+                self.push_prepared(Event::Request { id, client, command }, plain);
+            }
+            Input::Event(event @ Event::Closed(_)) => self.clients.push((event, None)),
             input => self.news.push(input),
         }
+    }
+
+    /// A request with what [`PlainSend::of`] has made of it in another task.
+    pub fn push_prepared(&mut self, request: Event, plain: Option<Box<PlainSend>>) {
+        self.clients.push((request, plain));
     }
 }
 
@@ -112,8 +129,27 @@ pub struct Machine {
 struct Scratch {
     actions: Vec<Action>,
     spare: Vec<Action>,
-    appends: Vec<Append>,
-    thens: Vec<AfterAppend>,
+    batch: Vec<Appending>,
+}
+
+/// One of the appends that are written together.
+#[expect(clippy::large_enum_variant, reason = "the list is kept, a box would be an allocation for each")]
+enum Appending {
+    Messages(Append, AfterAppend),
+    Plain(Accepted),
+}
+
+impl Appending {
+    fn entry(&self, store_host: SocketAddr) -> Entry<'_> {
+        match self {
+            Appending::Messages(messages, _) => Entry::Messages(messages),
+            Appending::Plain(send) => send.entry(store_host),
+        }
+    }
+
+    fn copies_forward(&self) -> bool {
+        matches!(self, Appending::Messages(_, then) if then.copies_forward())
+    }
 }
 
 impl Machine {
@@ -134,8 +170,14 @@ impl Machine {
         for input in inputs.news.drain(..) {
             self.hear(now, input, &mut actions, host);
         }
-        for event in inputs.clients.drain(..) {
-            self.core.handle(now, event, &mut actions);
+        for (mut event, plain) in inputs.clients.drain(..) {
+            if let (Event::Request { id, command, .. }, Some(plain)) = (&mut event, plain)
+                && let Some(accepted) = self.core.send_plain(now, *id, plain, command)
+            {
+                actions.push(Action::AppendPlain(accepted));
+            } else {
+                self.core.handle(now, event, &mut actions);
+            }
         }
         self.settle(now, day, &mut actions, host);
         self.scratch.actions = actions;
@@ -233,45 +275,40 @@ impl Machine {
     fn carry_out(&mut self, now: Now, actions: &mut Vec<Action>, host: &mut impl Host) {
         while !actions.is_empty() {
             let mut current = std::mem::replace(actions, std::mem::take(&mut self.scratch.spare));
-            let mut batch = std::mem::take(&mut self.scratch.appends);
-            let mut thens = std::mem::take(&mut self.scratch.thens);
             for action in current.drain(..) {
                 match action {
-                    Action::Append { messages, then } => {
-                        batch.push(messages);
-                        thens.push(then);
+                    Action::Append { messages, then } => self.scratch.batch.push(Appending::Messages(messages, then)),
+                    Action::AppendPlain(send) => self.scratch.batch.push(Appending::Plain(send)),
+                    Action::Acknowledge { to, answer } => host.acknowledge(&self.core, to, answer),
+                    // What was sent to a topic before its deletion goes with it.
+                    Action::DeleteTopic { .. } if !self.scratch.batch.is_empty() => {
+                        self.append(now, actions, host);
+                        self.act(action, host);
                     }
                     action => self.act(action, host),
                 }
             }
             self.scratch.spare = current;
-            if !batch.is_empty() {
-                self.append(now, &batch, &mut thens, (actions, host));
-                batch.clear();
+            if !self.scratch.batch.is_empty() {
+                self.append(now, actions, host);
             }
-            (self.scratch.appends, self.scratch.thens) = (batch, thens);
             while let Some(event) = host.heard() {
                 self.core.handle(now, event, actions);
             }
         }
     }
 
-    fn append(
-        &mut self,
-        now: Now,
-        batch: &[Append],
-        thens: &mut Vec<AfterAppend>,
-        (actions, host): (&mut Vec<Action>, &mut impl Host),
-    ) {
-        let (busy_after, send_wait) = (self.core.busy_after(), self.core.send_wait());
-        let writing = Writing::Messages { appends: batch.len(), busy_after, send_wait };
-        let (results, took) = host.write(writing, || match self.core.turn.view.has_room() {
-            false => append_when_full(&mut self.store, now, batch, thens),
-            true => self.store.append(batch, now.wall),
-        });
-        assert_eq!(results.len(), thens.len(), "one result for each append");
-        for (then, result) in thens.drain(..).zip(results) {
-            self.core.appended(now, took, then, result, actions);
+    fn append(&mut self, now: Now, actions: &mut Vec<Action>, host: &mut impl Host) {
+        let Machine { core, store, scratch: Scratch { batch, .. }, .. } = self;
+        let writing =
+            Writing::Messages { appends: batch.len(), busy_after: core.busy_after(), send_wait: core.send_wait() };
+        let (results, took) = host.write(writing, || write(store, &core.turn, batch, now));
+        assert_eq!(results.len(), batch.len(), "one result for each append");
+        for (appending, result) in batch.drain(..).zip(results) {
+            match appending {
+                Appending::Messages(_, then) => core.appended(now, took, then, result, actions),
+                Appending::Plain(send) => core.plain_appended(took, send, result, actions),
+            }
         }
     }
 
@@ -348,18 +385,26 @@ impl Machine {
     }
 }
 
-/// Of a batch for a disk that is too full, what frees an old file or lets consumers go on is written.
-fn append_when_full(
+/// Appends a batch. A disk that is too full takes only what frees an old file or lets consumers go on.
+fn write(
     store: &mut Store,
+    turn: &Turn,
+    batch: &[Appending],
     now: Now,
-    mut batch: &[Append],
-    thens: &[AfterAppend],
 ) -> Vec<Result<store::Appended, store::AppendError>> {
+    let store_host = turn.store_host();
+    let append = |store: &mut Store, part: &[Appending]| {
+        store.append_entries(part.len(), &|index| part[index].entry(store_host), now.wall)
+    };
+    if turn.view.has_room() {
+        return append(store, batch);
+    }
     let mut results = Vec::with_capacity(batch.len());
-    for alike in thens.chunk_by(|one, next| one.copies_forward() == next.copies_forward()) {
-        let appends = batch.split_off(..alike.len()).unwrap_or_default();
-        let append = if alike[0].copies_forward() { Store::append_forward } else { Store::append };
-        results.extend(append(store, appends, now.wall));
+    for alike in batch.chunk_by(|one, next| one.copies_forward() == next.copies_forward()) {
+        results.extend(match alike[0].copies_forward() {
+            true => store.even_when_full(|store| append(store, alike)),
+            false => append(store, alike),
+        });
     }
     results
 }

@@ -125,8 +125,7 @@ pub async fn start(
     progress: Arc<Progress>,
     links: Links,
 ) -> Result<Started, StartError> {
-    let identity = Arc::new(config.identity.clone());
-    let (role, id) = first_role(&config);
+    let (identity, (role, id)) = (Arc::new(config.identity.clone()), first_role(&config));
     let weight = usize::try_from(config.limits.io_weight).unwrap_or(1);
     let share = env.pool.share(weight, POOL_JOBS_MAX * weight);
     let (store, mut core, device) = open_on_pool(&config, env, &share, progress).await?;
@@ -151,12 +150,12 @@ pub async fn start(
     let (copying, copies) = watch::channel(core.copying());
     let (leader, leaders) = watch::channel(Leader::default());
     let (present, presence) = watch::channel(core.presence());
-    let (following, follows) = watch::channel(false);
+    let ((following, follows), acts) = (watch::channel(false), watch::Sender::new(false));
     let (log, logs) = watch::channel(core.log_state(&store, 0));
     let (news, incoming) = mailbox::bounded(INCOMING_LIMIT);
     let group = Env { tasks: env.tasks.child(), ..env.clone() };
     let tasks = LinkTasks { config: &config, role: (role, id), owner: &owner, env: &group, log: logs, news };
-    tasks.copy_tables(links.client.clone(), links.upstream.subscribe(), results.clone());
+    tasks.copy_tables(links.client.clone(), links.upstream.subscribe(), acts.subscribe(), results.clone());
     tasks.ask_master(links.client.clone(), links.upstream.subscribe(), results.clone());
     tasks.copy_log(leaders, links.upstream.subscribe(), core.presence() != Presence::Online);
     let local_link = tasks.give_log((store.view(), share.clone()), links.listener);
@@ -175,6 +174,7 @@ pub async fn start(
         results,
         announce,
         follows: following,
+        acts,
         presence: present,
         members: links.members,
         upstream: links.upstream,

@@ -13,7 +13,7 @@ use crate::protocol::command::Command;
 use crate::protocol::filter::TagFilter;
 use crate::protocol::ids::{Millis, QueueOffset};
 use crate::protocol::topic_name;
-use crate::remoting::ReplySlot;
+use crate::remoting::{Connection, ReplySlot};
 use crate::store::{Batch, GetStatus, Patience, ReadError, ReadRequest, View};
 
 use super::action::{AfterRecord, OffsetSearch};
@@ -170,6 +170,15 @@ impl Readers {
             let wanted = Arc::clone(&scan);
             let event = readers.read(move |view, patience| wanted.read(view, patience)).await;
             readers.report(Inbound::Event(event.unwrap_or_else(|error| scan.failed(error.to_string())))).await;
+        });
+    }
+
+    /// Says when more may be read for a peer.
+    pub(super) fn await_relief(&self, connection: Connection) {
+        let results = self.results.clone();
+        self.spawn(async move {
+            connection.relieved().await;
+            let _ended = results.send(Inbound::Event(Event::Relieved(connection.id()))).await;
         });
     }
 

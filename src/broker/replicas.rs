@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::config::FlushDiskType;
-use crate::ordered::OrderedMap;
+use crate::ordered::{CollectMap, OrderedMap};
 use crate::protocol::ha::Dialect;
 use crate::protocol::ids::{BrokerId, Millis, Moment, PhysicalOffset};
 use crate::raft;
@@ -116,7 +116,7 @@ impl Core {
             }
             // Tried again many times; said once for each time it followed.
             Incoming::Parted { leader, reason, has_moved } => match self.leadership.replicas.following.take() {
-                Some(_) if has_moved => {
+                Some(_) if has_moved || self.leadership.replicas.leaves_at.is_some() => {
                     tracing::info!(broker = %self.turn.identity, leader, reason, "no longer follows");
                 }
                 Some(_) => tracing::warn!(broker = %self.turn.identity, leader, reason, "follows nobody"),
@@ -208,7 +208,7 @@ impl Core {
             _ => replica.name(),
         };
         let lag = |(replica, held): (_, Option<PhysicalOffset>)| (name(replica), (end - held.unwrap_or(first)).max(0));
-        self.followers().into_iter().map(lag).collect()
+        self.followers().into_iter().map(lag).collect_map()
     }
 
     /// Followers that there should be: those of the configuration, or those that have followed when they are more.

@@ -49,6 +49,14 @@ impl Core {
         }
     }
 
+    /// Whether topics or groups are on their way to the disk. Nobody waits for writes that fail.
+    pub(super) fn is_saving_tables(&self) -> bool {
+        let files = &self.answers.files;
+        let is_dirty = self.catalogue.topics.is_dirty() || self.catalogue.groups.is_dirty();
+        files.retry_at.is_none()
+            && (is_dirty || files.is_writing(ConfigFile::Topics) || files.is_writing(ConfigFile::Groups))
+    }
+
     /// The last state of every file, written when the broker stops; whatever was under way has ended by then.
     pub(super) fn final_files(&mut self) -> Vec<(ConfigFile, Vec<u8>)> {
         let mut files = vec![

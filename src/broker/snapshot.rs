@@ -16,7 +16,7 @@ use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::ids::{BrokerIdentity, Millis, Now, QueueId, QueueOffset};
 use crate::protocol::pop::Source;
 use crate::protocol::sys_flag::perm;
-use crate::protocol::topic_name;
+use crate::protocol::{lite, topic_name};
 use crate::store::Usage;
 use crate::store::timers;
 
@@ -376,7 +376,7 @@ impl Core {
             let group = self.clients.consumers.last_known(&pair.group);
             // Who consumes other topics now has left this one. A consumer that is told its queues subscribes to nothing.
             let has_left = group.is_some_and(|group| {
-                let topic = Source::popped_topic(&pair.topic, &pair.group);
+                let topic = Source::popped_topic(lite::topic_of(&pair.topic), &pair.group);
                 !group.subscriptions.is_empty() && !group.subscriptions.contains_key(topic)
             });
             if !has_left && (group.is_some() || self.catalogue.groups.get(&pair.group).is_some()) {
@@ -416,7 +416,7 @@ impl Core {
         committed: Option<&QueueOffsets>,
         handed_out: Option<&QueueOffsets>,
     ) -> Option<Consumed> {
-        let (_, topic) = self.catalogue.topics.get(&pair.topic)?;
+        let (name, topic) = self.catalogue.topics.get(lite::topic_of(&pair.topic))?;
         if topic.perm & i32::from(self.turn.config.requests.permission) & (perm::READ | perm::WRITE) == 0 {
             return None;
         }
@@ -426,13 +426,21 @@ impl Core {
             Some(group) if group.consume_type == ConsumeType::ConsumeActively => Begin::HandedOut,
             _ => Begin::Start,
         };
+        let is_lite_topic = *name != pair.topic;
+        let is_lite = is_lite_topic || group.is_some_and(|group| group.message_model == MessageModel::LiteSelective);
+        let popped = match is_lite {
+            true => self.lite.in_flight(pair),
+            false => self.pops.leases().map(|leases| leases.in_flight(pair, committed)),
+        };
         Some(Consumed {
             pair: pair.clone(),
             is_system: self.is_system(&pair.topic, &pair.group),
-            queues: topic.write_queue_nums,
+            is_lite,
+            // Lite consumers read none of the parent's own queues.
+            queues: if is_lite { is_lite_topic.into() } else { topic.write_queue_nums },
             committed: committed.cloned().unwrap_or_default(),
             handed_out: handed_out.cloned().unwrap_or_default(),
-            popped: self.pops.leases().map(|leases| leases.in_flight(pair, committed)).unwrap_or_default(),
+            popped: popped.unwrap_or_default(),
             begin,
         })
     }
@@ -440,7 +448,7 @@ impl Core {
     /// As with topics. When there are more pairs than places, these are for groups that have consumed something the log still holds.
     fn expect_pairs(&mut self, consumed: &[Consumed]) {
         let (are_few, view) = (self.consumption.offsets.pairs() <= PAIRS_SHOWN_MAX, &self.turn.view);
-        for Consumed { pair, committed, .. } in consumed {
+        for Consumed { pair, committed, .. } in consumed.iter().filter(|one| lite::split(&one.pair.topic).is_none()) {
             let is_there =
                 |(queue, offset): (&QueueId, &QueueOffset)| *offset > view.queue_range(&pair.topic, *queue).min;
             self.stats.expect_pair(pair, || are_few || committed.iter().any(is_there));

@@ -8,9 +8,11 @@ use tokio::sync::{Mutex, watch};
 
 use crate::env::mailbox::oneshot;
 use crate::env::{Env, TaskKind};
+use crate::ordered::{OrderedMap, Sorting};
 use crate::protocol::ids::Millis;
 use crate::store::{Patience, View};
 
+use super::consumption::offsets::TopicGroup;
 use super::handle::{Control, Handle};
 use super::lag::{Consumed, GroupLag, Lags, Places, place_of};
 use super::readers::Readers;
@@ -55,16 +57,16 @@ pub(super) struct Begun {
 impl Handle {
     /// The broker's figures now; `None` when it has ended.
     pub async fn snapshot(&self) -> Option<Arc<Snapshot>> {
-        self.survey(&mut *self.survey.places.lock().await).await
+        self.survey(Arc::clone(&self.survey.places).lock_owned().await).await
     }
 
     /// The broker's figures now, or if it takes too long to give them those it gave last.
     pub async fn figures(&self, env: &Env) -> Option<Arc<Snapshot>> {
         let mut latest = self.survey.latest.subscribe();
         let asked = latest.borrow().asked;
-        if let Ok(mut places) = Arc::clone(&self.survey.places).try_lock_owned() {
+        if let Ok(places) = Arc::clone(&self.survey.places).try_lock_owned() {
             let (handle, owner) = (self.clone(), self.identity().to_string().into());
-            drop(env.tasks.spawn(TaskKind::Http, &owner, async move { handle.survey(&mut places).await }));
+            drop(env.tasks.spawn(TaskKind::Http, &owner, async move { handle.survey(places).await }));
         }
         for _ in 0..FIRST_TRIES {
             let is_first = latest.borrow().figures.is_none();
@@ -80,9 +82,11 @@ impl Handle {
     }
 
     /// Asks the broker for everything.
-    async fn survey(&self, places: &mut Places) -> Option<Arc<Snapshot>> {
-        let figures = self.look(places).await;
+    async fn survey(&self, mut places: tokio::sync::OwnedMutexGuard<Places>) -> Option<Arc<Snapshot>> {
+        let figures = self.look(&mut places).await;
         self.survey.latest.send_modify(|latest| {
+            // Whoever sees the new count must be able to ask again.
+            drop(places);
             latest.asked += 1;
             latest.figures.clone_from(&figures);
         });
@@ -118,12 +122,15 @@ pub(super) struct Seen<'a> {
     lags: Lags<'a>,
     /// Whether every pair of topic and group may have series of its own.
     has_room: bool,
+    /// Lite topics are too many for series of their own: their sums, by parent and group.
+    lite: OrderedMap<TopicGroup, GroupLag>,
     cold: Vec<Consumed>,
 }
 
 impl<'a> Seen<'a> {
     pub(super) fn new(snapshot: Snapshot, pairs: usize, places: &'a mut Places) -> Seen<'a> {
-        Seen { snapshot, lags: Lags::new(places), has_room: pairs <= PAIRS_SHOWN_MAX, cold: Vec::new() }
+        let has_room = pairs <= PAIRS_SHOWN_MAX;
+        Seen { snapshot, lags: Lags::new(places), has_room, lite: OrderedMap::new(), cold: Vec::new() }
     }
 
     pub(super) fn add(&mut self, piece: Piece, view: &View, patience: Patience) {
@@ -133,14 +140,23 @@ impl<'a> Seen<'a> {
         self.snapshot.consumers.extend(consumers);
         for consumed in consumed {
             let (lag, is_cold) = consumed.lag(view, self.snapshot.taken, patience);
-            self.lags.add(lag, self.has_room);
+            if consumed.is_lite {
+                let pair = TopicGroup { topic: Arc::clone(&lag.topic), group: Arc::clone(&lag.group) };
+                match self.lite.get_mut(&pair) {
+                    Some(sum) => sum.merge(&lag),
+                    None => drop(self.lite.insert(pair, lag)),
+                }
+            } else {
+                self.lags.add(lag, self.has_room);
+            }
             self.cold.extend(is_cold.then_some(consumed));
         }
     }
 
     /// Everything, and whose ages are on the disk only.
     pub(super) fn finish(mut self) -> (Snapshot, Vec<Consumed>) {
-        self.snapshot.incoming.sort_unstable_by(|one, other| (&one.topic, one.kind).cmp(&(&other.topic, other.kind)));
+        self.snapshot.incoming.order_by(|one, other| (&one.topic, one.kind).cmp(&(&other.topic, other.kind)));
+        self.lite.into_values().for_each(|sum| self.lags.add(sum, true));
         self.snapshot.lags = self.lags.finish();
         (self.snapshot, self.cold)
     }

@@ -151,6 +151,19 @@ impl Bench {
         id
     }
 
+    /// Sends requests of client 1 in one turn; unless `is_prepared`, as if none of them were a plain send.
+    pub(super) fn send_together(&mut self, commands: &[Command], is_prepared: bool) {
+        for command in commands.iter().cloned() {
+            let request = Event::Request { id: RequestId(self.requests), client: client(1), command };
+            self.requests += 1;
+            match is_prepared {
+                true => self.inputs.push(Input::Event(request)),
+                false => self.inputs.push_prepared(request, None),
+            }
+        }
+        self.settle();
+    }
+
     /// Sends a request that must be answered at once.
     pub(super) fn ask(&mut self, code: i32, fields: &[(&str, &str)], body: &str) -> Command {
         let id = self.send(command(code, fields, body.to_owned()));

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::config::{Broker, FlushDiskType, Role};
 use crate::protocol::ids::{BrokerId, BrokerIdentity, Now};
+use crate::protocol::properties::{self, key};
 use crate::protocol::raft::MemberId;
 use crate::store::View;
 
@@ -24,6 +25,7 @@ pub struct Turn {
     pub role: Role,
     /// When it began.
     pub started: Now,
+    own_properties: String,
 }
 
 impl Turn {
@@ -32,7 +34,18 @@ impl Turn {
     pub fn new(config: Arc<Broker>, view: View, time: Now) -> Turn {
         let (role, id) = first_role(&config);
         let identity = BrokerIdentity { id, ..config.identity.clone() };
-        Turn { time, view, identity, role, started: time, config }
+        Turn { time, view, identity, role, started: time, own_properties: own_properties(&config), config }
+    }
+
+    /// Another configuration is in force.
+    pub fn reconfigure(&mut self, config: Arc<Broker>) {
+        (self.own_properties, self.config) = (own_properties(&config), config);
+    }
+
+    /// What the broker adds to the properties of every message.
+    #[must_use]
+    pub fn own_properties(&self) -> &str {
+        &self.own_properties
     }
 
     /// It is something else from now on.
@@ -70,6 +83,14 @@ impl Turn {
     pub fn sync_flush_timeout_millis(&self) -> i64 {
         i64::try_from(self.config.store.flush.sync_timeout.as_millis()).unwrap_or(i64::MAX)
     }
+}
+
+fn own_properties(config: &Broker) -> String {
+    let mut text = String::new();
+    properties::append(&mut text, key::MSG_REGION, &config.requests.region_id);
+    properties::append(&mut text, key::TRACE_SWITCH, if config.requests.trace_on { "true" } else { "false" });
+    properties::append(&mut text, key::CLUSTER, &config.identity.cluster);
+    text
 }
 
 /// As what a broker begins: a member of a DLedger group as a follower.

@@ -1,4 +1,4 @@
-//! Unique keys for messages whose producer gave none (Java: `MessageClientIDSetter`; reference/remoting.md 4.5).
+//! Unique keys for messages whose producer gave none (Java: `MessageClientIDSetter`).
 
 use std::fmt::Write;
 use std::net::IpAddr;

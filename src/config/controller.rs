@@ -7,6 +7,7 @@ use super::error::Error;
 use super::keys::{Kind, Section};
 use super::outside::Outside;
 use super::raw::{Document, RawEntry, RawTable};
+use super::recognize::is_toml;
 use super::resolve::{Findings, resolve};
 use super::values::{Value, Values};
 
@@ -17,6 +18,7 @@ const PORT: u16 = 9878;
 const PEERS_MAX: usize = 15;
 
 const PEERS: &str = "controllerDLegerPeers";
+const CHANGES: &str = "configStorePath";
 const SELF_ID: &str = "controllerDLegerSelfId";
 
 /// With `enableControllerInNamesrv` one table configures both, as in Java; what `[controller]` says wins.
@@ -62,6 +64,9 @@ fn contradiction(values: &Values, peers: &[Peer]) -> Option<(&'static str, Strin
             PEERS,
             format!("{PEERS} has {} members: a group of Controllers has 1 to {PEERS_MAX}", peers.len()),
         ));
+    }
+    if values.optional_path(CHANGES).is_some_and(|file| is_toml(&file, "")) {
+        return Some((CHANGES, format!("{CHANGES} is written as properties: name a .conf, or leave it out")));
     }
     for (index, peer) in peers.iter().enumerate() {
         if peers[..index].iter().any(|other| other.member == peer.member || other.address == peer.address) {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use super::keys::{Default, Key, Section};
+use crate::ordered::Sorting;
 
 const INTRODUCTION: &str = "\
 # Configuration
@@ -33,8 +34,8 @@ const REFUSED: &str = "
 
 These are errors unless they have the one value, because ignoring them would lose, hide or expose messages.
 
-| key | only value | why |
-|---|---|---|
+| key | in | only value | why |
+|---|---|---|---|
 ";
 
 const IGNORED: &str = "\
@@ -81,9 +82,14 @@ pub fn document() -> String {
         }
     }
     out.push_str(REFUSED);
-    for refused in Section::ALL.into_iter().flat_map(Section::refused) {
-        let allowed = code(refused.allowed);
-        push(&mut out, format_args!("| `{}` | {allowed} | {} |\n", refused.name, refused.why));
+    for section in Section::ALL {
+        for refused in section.refused() {
+            let allowed = code(refused.allowed);
+            push(
+                &mut out,
+                format_args!("| `{}` | `{}` | {allowed} | {} |\n", refused.name, section.title(), refused.why),
+            );
+        }
     }
     out
 }
@@ -142,7 +148,7 @@ fn code(text: &str) -> String {
 fn push_names(out: &mut String, section: Section) {
     const WIDTH: usize = 118;
     let mut names: Vec<&str> = section.known_to_java().collect();
-    names.sort_unstable();
+    names.order();
     names.dedup();
     let mut column = 0;
     for name in names {

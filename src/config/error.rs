@@ -4,6 +4,8 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::ordered::Sorting;
+
 /// Where a key, table or file stands.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
@@ -287,11 +289,15 @@ impl Errors {
         self.0.push(error);
     }
 
-    /// `value` if there is no problem.
-    pub(crate) fn or<T>(mut self, value: Option<T>) -> Result<T, Errors> {
-        self.0.sort_by(|a, b| a.place().cmp(&b.place()));
+    fn put_in_order(&mut self) {
+        self.0.order_by(|a, b| a.place().cmp(&b.place()));
         // A mistake in [defaults] is found once for each broker.
         self.0.dedup();
+    }
+
+    /// `value` if there is no problem.
+    pub(crate) fn or<T>(mut self, value: Option<T>) -> Result<T, Errors> {
+        self.put_in_order();
         match value {
             Some(value) if self.0.is_empty() => Ok(value),
             _ => {

@@ -166,7 +166,7 @@ fn build(start: &Place, document: &Document, outside: &Outside, findings: &mut F
         let missing = if is_javas {
             "name the file of a broker in brokerConfigPaths"
         } else {
-            "add a [[broker]] or a [namesrv] table"
+            "add a [[broker]], [namesrv], [controller] or [proxy] table"
         };
         findings.errors.push(Error::NothingToRun { file, missing });
     }

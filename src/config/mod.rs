@@ -50,6 +50,7 @@ pub use properties::properties_text;
 pub use summary::summary;
 pub use text::properties as text_of_properties;
 pub use update::{Change, rewrite};
+pub(crate) use values::Value;
 
 /// The configuration used when there is no `container.toml`: a NameServer, a master with its slave and a DLedger group on loopback.
 pub const BUILT_IN: &str = include_str!("../../container.toml");

@@ -91,6 +91,9 @@ fn classify<'a>(
         } else if section.known_to_java().any(|known| known == name) {
             const REMARK: &str = "known to Java, not implemented here";
             findings.warnings.push(&entry.place, name, REMARK);
+        } else if entry.properties.is_some() && name.starts_with("tls") && section != Section::Proxy {
+            const REMARK: &str = "Java ignores this key too; only the Proxy's ports take TLS here, see tls.mode";
+            findings.warnings.push(&entry.place, name, REMARK);
         } else if entry.properties.is_some() {
             const REMARK: &str = "Java ignores this key too";
             findings.warnings.push_with(&entry.place, name, REMARK, section.nearest(name));

@@ -32,7 +32,14 @@ pub fn summary(config: &Config) -> String {
         [] => "nowhere".to_owned(),
         addrs => format!("at {}", addrs.join(" and ")),
     };
-    line(&mut out, "registers", &registers);
+    // A Proxy alone has no broker to register.
+    match config.proxy.as_ref().filter(|_| config.brokers.is_empty() && !container.ports.are_open()) {
+        Some(proxy) => {
+            let addrs = if proxy.namesrv_addrs.is_empty() { &container.namesrv_addrs } else { &proxy.namesrv_addrs };
+            line(&mut out, "routes", &format!("from {}", addrs.join(" and ")));
+        }
+        None => line(&mut out, "registers", &registers),
+    }
     if config.brokers.is_empty() {
         return out;
     }

@@ -67,7 +67,8 @@ impl Controller {
     /// # Errors
     /// Everything wrong with the request; then nothing changes.
     pub fn update(&self, text: &str) -> Result<(Controller, Vec<Change>), Errors> {
-        let (values, changes) = update(&self.values, text, None)?;
+        let (values, mut changes) = update(&self.values, text, None)?;
+        changes.iter_mut().for_each(|change| change.file.clone_from(&self.changes_file));
         Ok((Controller::from_values(values), changes))
     }
 }

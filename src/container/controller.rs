@@ -49,10 +49,13 @@ impl Controller {
     pub(super) fn readiness(&self) -> (bool, String) {
         let (config, Status { raft, catches_up, disk_trouble, .. }) = (&self.config, self.handle.status());
         let state = match (raft.leader, disk_trouble) {
-            _ if !self.handle.is_running() => Err("has ended, see the log".to_owned()),
+            _ if !self.handle.is_running() => Err("does not run, see the log".to_owned()),
             (_, Some(reason)) => Err(format!("cannot write {reason}")),
             (None, _) if raft.needs_everybody => {
                 Err("has no leader: one has lost its file, so all of them must run".to_owned())
+            }
+            (None, _) if catches_up => {
+                Err("has no leader: it began without a file, and needs the others for up to ten seconds".to_owned())
             }
             (None, _) => Err("has no leader: a majority of them must run and reach each other".to_owned()),
             (Some(_), _) if catches_up => Err("copies what its leader has".to_owned()),

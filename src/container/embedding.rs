@@ -82,6 +82,8 @@ impl Container {
     /// Starts everything on the tokio runtime of the caller, with threads for the disk of its own; the brokers go on starting when it returns.
     /// Raises the number of files that this process may open as far as it is allowed to.
     ///
+    /// Appends are made on the runtime's threads, and unlike the program it keeps none of them in reserve: a disk that hangs may hold up all its tasks.
+    ///
     /// # Errors
     /// [`StartError`] when the container itself cannot run; nothing of it is left then. A broker that fails is no error.
     pub async fn launch(configuration: Configuration) -> Result<Container, StartError> {

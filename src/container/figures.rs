@@ -221,19 +221,22 @@ fn add_clients(page: &mut Exposition, owner: &Owner, broker: &Snapshot) {
 
 fn add_pops(page: &mut Exposition, owner: &Owner, broker: &Snapshot) {
     let Some(pops) = broker.pops else { return };
+    page.add(&series::POP_OFFSETS, Some(owner), &[], count(pops.uncommitted as u64));
     page.add(&series::POP_CHECKPOINTS, Some(owner), &[], count(pops.checkpoints as u64));
     page.add(&series::POP_REVIVE_LAG, Some(owner), &["0"], count(pops.overdue as u64));
     page.add(&series::POP_REVIVE_LATENCY, Some(owner), &["0"], count(pops.overdue_millis));
 }
 
 fn add_popped(page: &mut Exposition, owner: &Owner, pairs: &[GroupCounts]) {
-    if !page.wants(&[&series::POP_REVIVE_IN, &series::POP_REVIVE_RETRY]) {
+    if !page.wants(&[&series::POP_REVIVE_IN, &series::POP_REVIVE_OUT, &series::POP_REVIVE_RETRY]) {
         return;
     }
     for GroupCounts { group, topic, totals, .. } in pairs {
         if totals.checkpoints + totals.acks + totals.revived > 0 {
-            page.add(&series::POP_REVIVE_IN, Some(owner), &[group, topic, "CK", "PUT_OK"], count(totals.checkpoints));
-            page.add(&series::POP_REVIVE_IN, Some(owner), &[group, topic, "ACK", "PUT_OK"], count(totals.acks));
+            for (kind, total) in [("CK", totals.checkpoints), ("ACK", totals.acks)] {
+                page.add(&series::POP_REVIVE_IN, Some(owner), &[group, topic, kind, "PUT_OK"], count(total));
+                page.add(&series::POP_REVIVE_OUT, Some(owner), &[group, topic, "0", kind], count(total));
+            }
             page.add(&series::POP_REVIVE_RETRY, Some(owner), &[group, topic, "PUT_OK"], count(totals.revived));
         }
     }

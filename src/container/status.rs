@@ -134,7 +134,12 @@ impl BrokerStatus {
     /// whether another broker may be stopped now, or its disk replaced.
     #[must_use]
     pub fn is_ready(&self, now: Duration) -> bool {
-        let lacks_messages = self.original().is_some() && self.copying().is_some_and(|copying| copying.is_awaited());
+        let lacks_messages = match (self.copying(), self.original()) {
+            (None, _) => false,
+            (Some(copying), Some(_)) => copying.is_awaited(),
+            // A member of a DLedger group that knows no leader cannot tell.
+            (Some(_), None) => self.group.is_some(),
+        };
         self.state.is_ready()
             && !self.state.hangs(now)
             && !self.state.stands_apart()

@@ -145,6 +145,12 @@ impl Election<'_> {
     pub(super) fn lease(&mut self, id: i64, life: i64) -> Command {
         let (now, hand_over) = (self.at.now, self.watch.tenure.hands_over);
         let holder = self.group.master.filter(|master| master.id == id && master.life == Some(life) && !hand_over);
+        // A registration of its former life may have come late, and its slaves would look for it there.
+        if let (Some(_), Some(heard)) = (holder, self.watch.heard.get(&id))
+            && let Some(replica) = self.group.replicas.iter_mut().find(|replica| replica.id == id)
+        {
+            replica.address.clone_from(&heard.address);
+        }
         let until = holder.map(|master| self.at.confirmed_at.plus(master.lease_millis));
         self.watch.tenure.leased_until = self.watch.tenure.leased_until.max(until);
         let alive = self.group.ids().filter(|id| self.watch.alive(*id, now).is_some());

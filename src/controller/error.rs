@@ -60,6 +60,10 @@ pub(super) enum Error {
     Invalid(String),
     #[error(transparent)]
     Config(#[from] config::Errors),
+    #[error(
+        "the change holds only until the Controller's process ends, because configStorePath cannot be written: {0}"
+    )]
+    NotKept(String),
     #[error("too many requests wait for this Controller, or it is stopping")]
     Busy,
     #[error("this Controller does not lead, ask {0}")]
@@ -102,7 +106,7 @@ impl Error {
         let code = match self {
             Error::Unsupported(_) => response::REQUEST_CODE_NOT_SUPPORTED,
             Error::Config(errors) if errors.is_black_listed() => response::NO_PERMISSION,
-            Error::Header(_) | Error::Body(_) | Error::Config(_) => response::SYSTEM_ERROR,
+            Error::Header(_) | Error::Body(_) | Error::Config(_) | Error::NotKept(_) => response::SYSTEM_ERROR,
             Error::Invalid(_) | Error::Full => response::CONTROLLER_INVALID_REQUEST,
             Error::Busy => response::SYSTEM_BUSY,
             Error::NotLeader(_) | Error::NoLeader => response::CONTROLLER_NOT_LEADER,

@@ -1,4 +1,4 @@
-//! A Controller's folder at its start.
+//! A Controller's files. Everything here blocks.
 //!
 //! ```text
 //! controllerStorePath/controller-n0/state      its file (snapshot.rs)
@@ -7,6 +7,7 @@
 //! ```
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 
 use super::error::OpenError;
@@ -36,10 +37,7 @@ pub(super) fn open(disk: &dyn Disk, config: &config::Controller) -> Result<Folde
         io::ErrorKind::WouldBlock => failed(io::Error::other("a Controller of the same id runs there")),
         _ => failed(error),
     })?;
-    let mut content = match disk.read(&file) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-        read => Some(read.map_err(failed)?),
-    };
+    let mut content = read(disk, &file).map_err(failed)?;
     let (javas, imported) =
         (config.store.join(format!("dledger-{}/data", config.id_of(config.me))), folder.join("imported"));
     if disk.exists(&javas) && !disk.exists(&imported) {
@@ -54,4 +52,20 @@ pub(super) fn open(disk: &dyn Disk, config: &config::Controller) -> Result<Folde
         disk.replace(&imported, &[], None).map_err(failed)?;
     }
     Ok(Folder { lock: lock.into(), content })
+}
+
+/// None if there is no such file.
+pub(super) fn read(disk: &dyn Disk, file: &Path) -> io::Result<Option<Vec<u8>>> {
+    match disk.read(file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        read => read.map(Some),
+    }
+}
+
+/// Puts changed keys into `configStorePath`; its other lines stay.
+pub(super) fn keep_changes(disk: &dyn Disk, changes: &[config::Change]) -> io::Result<()> {
+    let Some(file) = changes.first().and_then(|change| change.file.as_deref()) else { return Ok(()) };
+    let before = read(disk, file)?.unwrap_or_default();
+    file.parent().map_or(Ok(()), |folder| disk.create_dir(folder))?;
+    disk.replace(file, config::rewrite(&config::text_of_properties(&before), file, changes).as_bytes(), None)
 }

@@ -96,6 +96,13 @@ pub enum Output<R> {
         /// All of it.
         content: Vec<u8>,
     },
+    /// Write changed keys to `configStorePath`, and answer then.
+    Reconfigured {
+        /// That of the request.
+        reply: R,
+        /// They are in effect already.
+        changes: Vec<config::Change>,
+    },
 }
 
 /// One Controller.
@@ -147,6 +154,12 @@ impl<R> Machine<R> {
             scan_at: now,
             owes_scan: false,
         })
+    }
+
+    /// Begins anew from its file. Changed keys stay, and a probe that is still under way is not taken for a later one.
+    pub(super) fn reopen(&mut self, file: Option<&[u8]>, now: Moment, seed: u64) -> Result<(), OpenError> {
+        *self = Machine { probes: self.probes, ..Machine::open(self.config.clone(), file, now, seed)? };
+        Ok(())
     }
 
     /// When a turn is due although nothing has happened.
@@ -215,6 +228,9 @@ impl<R> Machine<R> {
 
     fn take(&mut self, input: Input<R>, outputs: &mut Vec<Output<R>>) {
         match input {
+            Input::Request { command, reply, .. } if command.code == request::UPDATE_CONTROLLER_CONFIG => {
+                outputs.push(self.reconfigure(&String::from_utf8_lossy(&command.body.to_bytes()), reply));
+            }
             Input::Request { connection, command, reply } => match self.answer(connection, &command) {
                 Ok(None) => self.requests.push((command, reply)),
                 Ok(Some(command)) => outputs.push(Output::Answer { reply, command }),
@@ -258,17 +274,25 @@ impl<R> Machine<R> {
             request::GET_CONTROLLER_CONFIG => {
                 answer.body = config::properties_text(&self.config.effective()).into_bytes().into()
             }
-            request::UPDATE_CONTROLLER_CONFIG => {
-                let (config, changes) = self.config.update(&String::from_utf8_lossy(&command.body.to_bytes()))?;
-                for config::Change { key, from, to, .. } in changes {
-                    tracing::info!(key, from, to, "the Controller's configuration is changed until its process ends");
-                }
-                (self.config, self.scan_at) = (config, self.now);
-            }
             code if Port::Controller.terms(code).is_some() => return self.leave_to_leader(),
             code => return Err(Error::Unsupported(code)),
         }
         Ok(Some(answer))
+    }
+
+    fn reconfigure(&mut self, text: &str, reply: R) -> Output<R> {
+        let (config, changes) = match self.config.update(text) {
+            Ok(updated) => updated,
+            Err(errors) => return Output::Answer { reply, command: Error::from(errors).answer() },
+        };
+        for config::Change { key, from, to, .. } in &changes {
+            tracing::info!(key, from, to, "the Controller's configuration is changed");
+        }
+        (self.config, self.scan_at) = (config, self.now);
+        match self.config.changes_file {
+            Some(_) => Output::Reconfigured { reply, changes },
+            None => Output::Answer { reply, command: Command::default() },
+        }
     }
 
     fn leave_to_leader(&self) -> Result<Option<Command>, Error> {

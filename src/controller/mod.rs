@@ -12,7 +12,7 @@
 //!
 //! Invariants: nobody hears of a change before a majority has it on disk; only a leader that is sure to be the only one decides; a master epoch has one
 //! master; a master with a lease is replaced only when the lease is over, it has given up its epoch, or its process has ended for certain.
-//! All is pure but `service`, `calls` and what reads the folder at the start. Must not know: brokers' insides, stores.
+//! All is pure but `service`, `calls`, `folder` and `java_log`. Must not know: brokers' insides, stores.
 
 mod calls;
 mod election;

@@ -1,8 +1,10 @@
 //! The shell: one task gives the machine its turns and carries out what it says.
 
 use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -13,7 +15,7 @@ use super::machine::{Input, Machine, Output};
 use super::status::Status;
 use crate::config;
 use crate::env::mailbox::{self, Receiver, Sender};
-use crate::env::{Env, LockGuard, Share, TaskKind};
+use crate::env::{Disk, Env, LockGuard, Share, TaskKind};
 use crate::ordered::OrderedMap;
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
@@ -27,6 +29,10 @@ const WAITING_MAX: usize = 16_384;
 const BATCH_MAX: usize = 256;
 /// Requests that may wait for one other Controller; further ones are dropped, as Raft says everything again.
 const TOLD_MAX: usize = 32;
+/// Changes of the configuration that may wait for the disk.
+const CHANGES_MAX: usize = 16;
+/// From a panic to the next start.
+const RESTART_PAUSE: Duration = Duration::from_secs(1);
 
 /// A running Controller; serves any number of ports.
 #[derive(Clone)]
@@ -34,6 +40,8 @@ pub struct Handle {
     /// Others than its task only look.
     machine: Arc<Mutex<Machine<ReplySlot>>>,
     mailbox: Sender<Input<ReplySlot>>,
+    /// From a panic until it has started again.
+    has_failed: Arc<AtomicBool>,
     env: Env,
 }
 
@@ -51,7 +59,8 @@ pub async fn start(config: &config::Controller, env: &Env, transport: &Arc<Trans
     let (mailbox, inputs) = mailbox::bounded(WAITING_MAX);
     let owner = "controller".into();
     let client = Client::new(&owner, transport, Arc::clone(&env.clock), &env.tasks, None);
-    let handle = Handle { machine: Arc::new(Mutex::new(machine)), mailbox, env };
+    let handle = Handle { machine: Arc::new(Mutex::new(machine)), mailbox, has_failed: Arc::default(), env };
+    let (changes, unwritten) = mailbox::bounded(CHANGES_MAX);
     let mut shell = Shell {
         handle: handle.clone(),
         owner: Arc::clone(&owner),
@@ -61,7 +70,10 @@ pub async fn start(config: &config::Controller, env: &Env, transport: &Arc<Trans
         share,
         file: config.file(),
         lock,
+        is_saving: false,
+        changes,
     };
+    shell.spawn(Box::pin(keep_changes(shell.share.clone(), Arc::clone(&handle.env.disk), unwritten)));
     for peer in config.peers.iter().filter(|peer| peer.member != config.me) {
         let (sender, waiting) = mailbox::bounded(TOLD_MAX);
         shell.peers.insert(peer.address.clone(), sender);
@@ -78,10 +90,10 @@ impl Handle {
         self.env.tasks.ended().await;
     }
 
-    /// Whether it still answers; false after [`Handle::stop`] or a panic.
+    /// False after [`Handle::stop`], and from a panic until it has started again.
     #[must_use]
     pub fn is_running(&self) -> bool {
-        !self.mailbox.is_closed()
+        !self.mailbox.is_closed() && !self.has_failed.load(Ordering::Relaxed)
     }
 
     /// What it knows now.
@@ -123,26 +135,66 @@ struct Shell {
     share: Share,
     file: PathBuf,
     lock: Arc<dyn LockGuard>,
+    is_saving: bool,
+    changes: Sender<(Vec<config::Change>, ReplySlot)>,
 }
 
 impl Shell {
-    async fn run(self, mut waiting: Receiver<Input<ReplySlot>>) {
-        let mut outputs = Vec::new();
-        loop {
-            let pause = self.handle.machine().next_deadline().since(self.handle.now());
-            let mut inputs = Vec::new();
-            tokio::select! {
-                biased;
-                () = self.handle.env.tasks.cancelled() => break,
-                _ = waiting.recv_many(&mut inputs, BATCH_MAX) => {}
-                () = tokio::time::sleep(Duration::from_millis(pause.max(1).unsigned_abs())) => {}
-            }
-            inputs.iter().for_each(|input| self.try_address(input));
-            self.handle.machine().turn(self.handle.now(), inputs, &mut outputs);
-            outputs.drain(..).for_each(|output| self.carry_out(output));
+    async fn run(mut self, mut waiting: Receiver<Input<ReplySlot>>) {
+        let tasks = self.handle.env.tasks.clone();
+        tokio::select! {
+            biased;
+            () = tasks.cancelled() => {}
+            () = self.serve(&mut waiting) => {}
         }
+        let mut outputs = Vec::new();
         self.handle.machine().abandon(&mut outputs);
         outputs.into_iter().for_each(|output| self.carry_out(output));
+    }
+
+    async fn serve(&mut self, waiting: &mut Receiver<Input<ReplySlot>>) {
+        loop {
+            let mut inputs = Vec::new();
+            while let Ok(pause) = catch_unwind(AssertUnwindSafe(|| self.turn(std::mem::take(&mut inputs)))) {
+                let _nothing_came = tokio::time::timeout(pause, waiting.recv_many(&mut inputs, BATCH_MAX)).await;
+            }
+            tracing::error!("the Controller has panicked, and starts again from its file");
+            self.handle.has_failed.store(true, Ordering::Relaxed);
+            while let Err(reason) = self.start_again(waiting).await {
+                tracing::error!(reason, "the Controller cannot start again, and keeps trying");
+            }
+            self.handle.has_failed.store(false, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns how long the next one can wait.
+    fn turn(&mut self, inputs: Vec<Input<ReplySlot>>) -> Duration {
+        self.is_saving &= !inputs.iter().any(|input| matches!(input, Input::Saved(_)));
+        inputs.iter().for_each(|input| self.try_address(input));
+        let mut outputs = Vec::new();
+        self.handle.machine().turn(self.handle.now(), inputs, &mut outputs);
+        outputs.into_iter().for_each(|output| self.carry_out(output));
+        Duration::from_millis(self.handle.machine().next_deadline().since(self.handle.now()).max(1).unsigned_abs())
+    }
+
+    /// To the others this is a restart of its process. The file is read when the last write of the old machine has ended.
+    async fn start_again(&mut self, waiting: &mut Receiver<Input<ReplySlot>>) -> Result<(), String> {
+        let mut pause = pin!(tokio::time::sleep(RESTART_PAUSE));
+        loop {
+            tokio::select! {
+                () = &mut pause, if !self.is_saving => break,
+                input = waiting.recv() => match input {
+                    Some(Input::Request { reply, .. }) => reply.answer(Error::NoLeader.answer()),
+                    Some(Input::Saved(_)) => self.is_saving = false,
+                    _ => {}
+                },
+            }
+        }
+        let (disk, file) = (Arc::clone(&self.handle.env.disk), self.file.clone());
+        let read = self.share.run(move || folder::read(&*disk, &file)).await.map_err(io::Error::other).flatten();
+        let content = read.map_err(|error| format!("{}: {error}", self.file.display()))?;
+        let (now, seed) = (self.handle.now(), self.handle.env.entropy.next_u64());
+        self.handle.machine().reopen(content.as_deref(), now, seed).map_err(|error| error.to_string())
     }
 
     fn try_address(&self, input: &Input<ReplySlot>) {
@@ -155,7 +207,7 @@ impl Shell {
         }
     }
 
-    fn carry_out(&self, output: Output<ReplySlot>) {
+    fn carry_out(&mut self, output: Output<ReplySlot>) {
         match output {
             Output::Answer { reply, command } => reply.answer(command),
             Output::Tell { address, command } => {
@@ -181,11 +233,16 @@ impl Shell {
                 }));
             }
             Output::Save { content } => self.save(content),
+            Output::Reconfigured { reply, changes } => match self.changes.try_reserve() {
+                Ok(place) => place.send((changes, reply)),
+                Err(_) => reply.answer(Error::NotKept("earlier changes still wait for the disk".to_owned()).answer()),
+            },
         }
     }
 
     /// A stop waits for it, and the folder stays locked until it has ended.
-    fn save(&self, content: Vec<u8>) {
+    fn save(&mut self, content: Vec<u8>) {
+        self.is_saving = true;
         let (Handle { mailbox, env, .. }, share) = (self.handle.clone(), self.share.clone());
         let (file, lock) = (self.file.clone(), Arc::clone(&self.lock));
         let write = move || {
@@ -207,5 +264,14 @@ impl Shell {
                 () = task => {}
             }
         }));
+    }
+}
+
+/// One after the other, so that the last change of a key stays.
+async fn keep_changes(share: Share, disk: Arc<dyn Disk>, mut waiting: Receiver<(Vec<config::Change>, ReplySlot)>) {
+    while let Some((changes, reply)) = waiting.recv().await {
+        let disk = Arc::clone(&disk);
+        let kept = share.run(move || folder::keep_changes(&*disk, &changes)).await.map_err(io::Error::other).flatten();
+        reply.answer(kept.map_or_else(|error| Error::NotKept(error.to_string()).answer(), |()| Command::default()));
     }
 }

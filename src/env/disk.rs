@@ -178,6 +178,9 @@ pub trait File: Send + Sync {
     /// Writes all of the buffer.
     fn write_all_at(&self, offset: u64, buffer: &[u8]) -> io::Result<()>;
 
+    /// A hint: this range, which holds nothing yet, will be written soon. May block.
+    fn will_write(&self, _range: std::ops::Range<u64>) {}
+
     /// Makes all written bytes durable (`fdatasync`).
     fn sync(&self) -> io::Result<()>;
 

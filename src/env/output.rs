@@ -13,6 +13,8 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
+use super::RotatedFile;
+
 /// Text that may wait to be written.
 const QUEUE_BYTES: usize = 1024 * 1024;
 
@@ -21,6 +23,9 @@ const PIECE_BYTES: usize = 64 * 1024;
 
 /// Pause when the other side takes nothing and does not let its writer wait.
 const PAUSE: Duration = Duration::from_millis(20);
+
+/// A file is flushed this often while nothing is written, so that it notices when it was deleted.
+const FILE_PERIOD: Duration = Duration::from_secs(1);
 
 /// Says in one line how many are missing.
 pub type Missing = fn(u64) -> String;
@@ -68,8 +73,25 @@ impl Output {
     /// # Errors
     /// The kernel's, when there is no thread to be had.
     pub fn start(name: &str, target: impl Write + Send + 'static, missing: Missing) -> io::Result<Output> {
+        Output::spawn(name, target, missing, None)
+    }
+
+    /// As [`Output::start`], for a file.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn start_file(name: &str, file: RotatedFile, missing: Missing) -> io::Result<Output> {
+        Output::spawn(name, file, missing, Some(FILE_PERIOD))
+    }
+
+    fn spawn(
+        name: &str,
+        target: impl Write + Send + 'static,
+        missing: Missing,
+        period: Option<Duration>,
+    ) -> io::Result<Output> {
         let queue = Arc::new(Queue::default());
-        let writer = Writer { queue: Arc::clone(&queue), target, missing, is_torn: false };
+        let writer = Writer { queue: Arc::clone(&queue), target, missing, period, is_torn: false };
         thread::Builder::new().name(name.to_owned()).spawn(move || writer.run())?;
         Ok(Output { _open: Arc::new(Open(Arc::clone(&queue))), queue })
     }
@@ -132,6 +154,8 @@ struct Writer<T> {
     queue: Arc<Queue>,
     target: T,
     missing: Missing,
+    /// How long it waits for text before it goes on without.
+    period: Option<Duration>,
     /// The target has taken the beginning of a line only.
     is_torn: bool,
 }
@@ -157,6 +181,10 @@ impl<T: Write> Writer<T> {
             if waiting.is_closed {
                 return None;
             }
+            if let Some(period) = self.period {
+                (waiting, _) = self.queue.arrived.wait_timeout(waiting, period).unwrap_or_else(PoisonError::into_inner);
+                break;
+            }
             waiting = self.queue.arrived.wait(waiting).unwrap_or_else(PoisonError::into_inner);
         }
         std::mem::swap(&mut waiting.text, text);
@@ -167,6 +195,8 @@ impl<T: Write> Writer<T> {
     /// Returns how many lines were not taken.
     fn write(&mut self, text: &[u8]) -> u64 {
         let mut left = text;
+        // No line is to go into a file that was deleted meanwhile.
+        let _unflushed = self.target.flush();
         if self.is_torn && self.write_some(b"\n").is_ok() {
             self.is_torn = false;
         }

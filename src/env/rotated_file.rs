@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// Appends to a file and sets it aside when it is full. A disk that refuses is tried again with the next write.
@@ -85,7 +86,10 @@ impl Write for RotatedFile {
         }
     }
 
+    /// Lets go of a file that somebody has deleted or moved: its space is free only then, and the next line begins a new one.
     fn flush(&mut self) -> io::Result<()> {
+        let inode = |metadata: io::Result<fs::Metadata>| metadata.ok().map(|metadata| (metadata.dev(), metadata.ino()));
+        self.open.take_if(|(file, _)| inode(file.metadata()) != inode(fs::metadata(&self.path)));
         Ok(())
     }
 }

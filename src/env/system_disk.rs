@@ -14,6 +14,7 @@ use std::time::UNIX_EPOCH;
 use rustix::fs::{Advice, FallocateFlags, FlockOperation};
 
 use super::disk::{DeviceId, Disk, DiskSpace, Entry, File, LockGuard, OpenMode, Volume};
+use crate::ordered::Sorting;
 
 /// In the root of an ext file system, which may be any folder of a store. It is no topic, and only root may read or move it.
 const LOST_FOUND: &str = "lost+found";
@@ -139,7 +140,7 @@ impl Disk for SystemDisk {
                 modified_millis: i64::try_from(modified.as_millis()).unwrap_or(i64::MAX),
             });
         }
-        entries.sort_by(|a, b| a.name.cmp(&b.name));
+        entries.order_by(|a, b| a.name.cmp(&b.name));
         Ok(entries)
     }
 
@@ -270,6 +271,18 @@ impl File for SystemFile {
         }
     }
 
+    /// Reads it, which costs ext4 and XFS no access to the device. `POSIX_FADV_WILLNEED` would take small pages, into which a write is no faster.
+    fn will_write(&self, range: std::ops::Range<u64>) {
+        const PIECE_BYTES: usize = 64 << 10;
+        const EXT4: rustix::fs::FsWord = 0xEF53;
+        const XFS: rustix::fs::FsWord = 0x5846_5342;
+        if rustix::fs::fstatfs(&self.file).is_ok_and(|found| matches!(found.f_type, EXT4 | XFS)) {
+            let mut piece = vec![0; PIECE_BYTES];
+            let _only_a_hint =
+                range.step_by(PIECE_BYTES).try_for_each(|at| self.file.read_at(&mut piece, at).map(drop));
+        }
+    }
+
     fn write_all_at(&self, offset: u64, buffer: &[u8]) -> io::Result<()> {
         self.file.write_all_at(buffer, offset)
     }
@@ -361,7 +374,14 @@ impl LockGuard for SystemLock {}
 /// A lock on the folder itself (`flock`): it belongs to this opening of the folder, so it keeps out this process as well as others, and it is
 /// that of the folder and not of a name. Java does not look at it.
 struct FolderLock {
-    _folder: OwnedFd,
+    folder: OwnedFd,
+}
+
+impl Drop for FolderLock {
+    /// Closing is not enough: a child process that another thread is starting shares the opening until its `exec`.
+    fn drop(&mut self) {
+        let _closed_anyway = rustix::fs::flock(&self.folder, FlockOperation::Unlock);
+    }
 }
 
 impl LockGuard for FolderLock {}
@@ -371,7 +391,7 @@ impl FolderLock {
     fn take(folder: &Path, operation: FlockOperation) -> io::Result<FolderLock> {
         let folder = fs::File::open(folder)?;
         rustix::fs::flock(&folder, operation).map_err(would_block)?;
-        Ok(FolderLock { _folder: folder.into() })
+        Ok(FolderLock { folder: folder.into() })
     }
 }
 
@@ -437,6 +457,15 @@ mod tests {
         let inode = format!(":{} ", fs::metadata(path).unwrap().ino());
         let locks = fs::read_to_string("/proc/locks").unwrap();
         locks.lines().any(|lock| lock.contains("POSIX") && lock.contains(&inode))
+    }
+
+    #[test]
+    fn a_folder_is_free_although_a_child_still_has_its_descriptor() {
+        let folder = tempfile::tempdir().unwrap();
+        let lock = FolderLock::take(folder.path(), FlockOperation::NonBlockingLockExclusive).unwrap();
+        let _inherited = lock.folder.try_clone().unwrap();
+        drop(lock);
+        assert!(SystemDisk.lock_folder(folder.path()).is_ok());
     }
 
     #[test]

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use super::Error;
 use super::table::Rules;
+use crate::config::Value;
+use crate::config::keys::Section;
 
-/// Bounds of `scanNotActiveBrokerInterval`, in milliseconds.
-const SCAN_INTERVAL: std::ops::RangeInclusive<u64> = 10..=3_600_000;
 /// Keys that Java's `DefaultRequestProcessor` never lets anybody change from outside.
 const BLACK_LIST: [&str; 4] = ["configBlackList", "configStorePath", "kvConfigPath", "rocketmqHome"];
 
@@ -61,10 +61,10 @@ impl Settings {
             value: value.chars().take(64).collect(),
             expected,
         };
+        let read = Section::Namesrv.read(key, value);
         if key == "scanNotActiveBrokerInterval" {
-            let millis = value.parse().ok().filter(|millis| SCAN_INTERVAL.contains(millis));
-            let millis = millis.ok_or_else(|| wrong("milliseconds from 10 to 3600000"))?;
-            self.scan_interval = Duration::from_millis(millis);
+            let Some(Value::Int(millis)) = read else { return Err(wrong("milliseconds from 10 to 3600000")) };
+            self.scan_interval = Duration::from_millis(millis.unsigned_abs());
             return Ok(());
         }
         let rule = match key {
@@ -77,11 +77,8 @@ impl Settings {
                 return Err(Error::FixedKey { key: key.to_owned(), known: self.shown.contains_key(key) });
             }
         };
-        *rule = match value {
-            "true" => true,
-            "false" => false,
-            _ => return Err(wrong("true or false")),
-        };
+        let Some(Value::Bool(is_on)) = read else { return Err(wrong("true or false")) };
+        *rule = is_on;
         Ok(())
     }
 

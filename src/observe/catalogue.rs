@@ -104,8 +104,12 @@ families! {
         "Connections of consumers.";
     POP_REVIVE_IN = "rocketmq_pop_revive_in_message_total" Counter Broker ["consumer_group", "topic", "revive_message_type", "put_status"]
         "Checkpoints of pops (CK) and acknowledged messages (ACK); a change of the invisible time is one of each.";
+    POP_REVIVE_OUT = "rocketmq_pop_revive_out_message_total" Counter Broker ["consumer_group", "topic", "queue_id", "revive_message_type"]
+        "Those of them that revival knows of: all, since it learns of each as it is written.";
     POP_REVIVE_RETRY = "rocketmq_pop_revive_retry_messages_total" Counter Broker ["consumer_group", "topic", "put_status"]
         "Popped messages that were not acknowledged in time and went to their retry topic.";
+    POP_OFFSETS = "rocketmq_pop_offset_buffer_size" Gauge Broker []
+        "Offsets of popping groups that are committed when their checkpoints are safe in the log.";
     POP_CHECKPOINTS = "rocketmq_pop_checkpoint_buffer_size" Gauge Broker []
         "Checkpoints with messages that are not acknowledged.";
     POP_REVIVE_LAG = "rocketmq_pop_revive_lag_milliseconds" Gauge Broker ["queue_id"]

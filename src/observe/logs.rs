@@ -75,7 +75,7 @@ pub fn start_in(file: Option<&LogFile>, filter: Option<&str>, environment: Optio
                 let path = path.display();
                 stderr.write(format!("warning: the log file {path} cannot be written ({error})\n").as_bytes());
             }
-            Output::start("log", file, missing)?
+            Output::start_file("log", file, missing)?
         }
     };
     let lines = LINES.get_or_init(|| Lines { log: lines, stderr });

@@ -17,7 +17,7 @@
 //!   master -> slave    -1 i32 | offset i64 | 0 i32                 consumers may see the log up to there
 //! ```
 //!
-//! Source: `DefaultHAClient`, `DefaultHAConnection`; reference/ha.md section 1. A Java master takes the greeting for an offset
+//! Source: `DefaultHAClient`, `DefaultHAConnection`. A Java master takes the greeting for an offset
 //! and never answers it, so a slave of ours notices soon that it has to speak Java's dialect.
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};

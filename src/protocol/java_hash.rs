@@ -10,7 +10,13 @@ pub fn string_hash(text: &str) -> i32 {
 fn extend(hash: i32, text: &str) -> i32 {
     let step = |hash: i32, unit: u16| hash.wrapping_mul(31).wrapping_add(i32::from(unit));
     if text.is_ascii() {
-        return text.bytes().fold(hash, |hash, byte| step(hash, u16::from(byte)));
+        // Four at a time: their products need not wait for each other.
+        let of = |hash, bytes: &[u8]| bytes.iter().fold(hash, |hash, byte| step(hash, u16::from(*byte)));
+        let (fours, rest) = text.as_bytes().as_chunks::<4>();
+        return of(
+            fours.iter().fold(hash, |hash, four| hash.wrapping_mul(31_i32.pow(4)).wrapping_add(of(0, four))),
+            rest,
+        );
     }
     text.encode_utf16().fold(hash, step)
 }

@@ -186,6 +186,7 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..Default::default() })]
         #[test]
         fn pairs_come_back(pairs in proptest::collection::vec(("\\PC{1,6}|[ =:#!\\\\\t\n]{1,4}", "\\PC{0,6}|[ =:#!\\\\\t\n\r]{0,4}"), 0..5)) {
             let text = write(pairs.iter().map(|(key, value)| (key.as_str(), value.as_str())));

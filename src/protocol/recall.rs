@@ -72,6 +72,7 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..Default::default() })]
         #[test]
         fn a_handle_comes_back_with_or_without_padding(topic in "[!-~]{1,9}", time: i64, unique_key in "[ -~]{1,40}") {
             let handle = RecallHandle { topic, broker: "b".to_owned(), time: Millis(time), unique_key };

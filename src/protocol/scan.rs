@@ -26,9 +26,8 @@ pub(super) fn position(bytes: &[u8], start: usize, marks: impl Fn(u64) -> u64) -
         }
         at += 8;
     }
-    let mut last = [0xff; 8];
-    last.iter_mut().zip(&bytes[at..]).for_each(|(last, byte)| *last = *byte);
-    let found = marks(u64::from_le_bytes(last));
+    let rest = &bytes[at..];
+    let found = marks(rest.iter().rfold(u64::MAX, |word, byte| word << 8 | u64::from(*byte)));
     (found != 0).then(|| at + found.trailing_zeros() as usize / 8)
 }
 
@@ -39,6 +38,7 @@ mod tests {
     use super::*;
 
     proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..Default::default() })]
         #[test]
         fn eight_at_once_find_what_one_after_the_other_would(
             bytes in proptest::collection::vec(prop_oneof![any::<u8>(), 0x1e..=0x23u8, 0x7f..=0x81u8], 0..20),

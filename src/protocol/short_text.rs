@@ -4,10 +4,10 @@ use std::ops::Deref;
 
 use smallvec::SmallVec;
 
-/// A text that needs no memory of its own up to 32 bytes, such as the unique key that clients give a message.
+/// A text that needs no memory of its own up to 56 bytes, such as the unique key that clients give a message: 32, over gRPC 34, with IPv6 56.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ShortText {
-    bytes: SmallVec<[u8; 32]>,
+    bytes: SmallVec<[u8; 56]>,
 }
 
 impl From<&str> for ShortText {

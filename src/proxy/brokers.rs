@@ -42,6 +42,8 @@ enum Kind {
     Other,
 }
 
+type Answer = Result<Command, Error>;
+
 /// By kind and lane.
 type Lanes<T> = [[T; LANES]; 2];
 
@@ -76,22 +78,22 @@ impl Brokers {
     }
 
     /// Has a message stored.
-    pub(super) async fn send(&self, master: &Master, command: Command, patience: Duration) -> Result<Command, Error> {
-        self.call(Kind::Send, master, command, patience).await
+    pub(super) fn send(&self, master: &Master, command: Command, patience: Duration) -> impl Future<Output = Answer> {
+        self.call(Kind::Send, master, command, patience)
     }
 
     /// Any other request that is answered at once.
-    pub(super) async fn ask(&self, master: &Master, command: Command) -> Result<Command, Error> {
-        self.ask_within(master, command, ANSWER_PATIENCE).await
+    pub(super) fn ask(&self, master: &Master, command: Command) -> impl Future<Output = Answer> {
+        self.ask_within(master, command, ANSWER_PATIENCE)
     }
 
-    pub(super) async fn ask_within(
+    pub(super) fn ask_within(
         &self,
         master: &Master,
         command: Command,
         patience: Duration,
-    ) -> Result<Command, Error> {
-        self.call(Kind::Other, master, command, patience).await
+    ) -> impl Future<Output = Answer> {
+        self.call(Kind::Other, master, command, patience)
     }
 
     /// A connection for the client at `from` alone.
@@ -125,7 +127,7 @@ impl Brokers {
         Arc::clone(room.entry(Arc::clone(&master.name)).or_insert_with(empty))
     }
 
-    async fn call(&self, kind: Kind, master: &Master, command: Command, patience: Duration) -> Result<Command, Error> {
+    async fn call(&self, kind: Kind, master: &Master, command: Command, patience: Duration) -> Answer {
         let room = self.meet(master);
         let mut lanes = self.clients[kind as usize].iter().zip(&room[kind as usize]);
         let Some((client, _call)) = lanes.find_map(|(client, room)| Some((client, room.try_acquire().ok()?))) else {

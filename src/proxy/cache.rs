@@ -48,14 +48,20 @@ impl<V: Clone> Cache<V> {
         load: impl FnOnce() -> Loading<'a, V>,
     ) -> Result<V, Error> {
         let (cell, is_due) = self.entry(name, now, age);
+        match cell.get() {
+            Some(known) if !is_due => Ok(known.clone()),
+            _ => Box::pin(self.ask(name, &cell, load())).await,
+        }
+    }
+
+    async fn ask(&self, name: &str, cell: &OnceCell<V>, load: Loading<'_, V>) -> Result<V, Error> {
         let outcome = match cell.get() {
-            Some(known) if !is_due => return Ok(known.clone()),
-            Some(known) => match timeout(REFRESH_PATIENCE, load()).await {
+            Some(known) => match timeout(REFRESH_PATIENCE, load).await {
                 Ok(Ok(value)) => Ok(value),
                 Ok(Err(error)) if error.is_absence() => Err(error),
                 _ => return Ok(known.clone()),
             },
-            None => match timeout(LOAD_PATIENCE, cell.get_or_try_init(load)).await {
+            None => match timeout(LOAD_PATIENCE, cell.get_or_try_init(|| load)).await {
                 Ok(loaded) => loaded.cloned(),
                 Err(_) => Err(Error::Unreachable(format!("nobody answers questions about {name}"))),
             },

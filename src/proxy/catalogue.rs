@@ -23,7 +23,7 @@ use crate::protocol::topic_name::AUTO_CREATE;
 pub(super) const NEW_TOPIC_QUEUES: i32 = 4;
 
 /// How often and at which pauses the NameServer is asked whether it has heard of a new topic.
-const NEW_TOPIC_LOOKS: (usize, Duration) = (40, Duration::from_millis(50));
+const NEW_TOPIC_LOOKS: (usize, Duration) = (200, Duration::from_millis(50));
 
 /// Java's default of `lite.sub.client.quota`.
 const LITE_QUOTA: i32 = 2_000;
@@ -42,6 +42,11 @@ impl Group {
     /// Deliveries of a message before it is a dead letter.
     pub(super) fn attempts(&self) -> i32 {
         self.0.retry_max_times.saturating_add(1).max(1)
+    }
+
+    /// For how long a push consumer may keep a message that nobody renews.
+    pub(super) fn consume_millis(&self) -> i64 {
+        i64::from(self.0.consume_timeout_minute.max(1)) * 60_000
     }
 
     /// The topic whose lite topics the group consumes, if it is such a group.

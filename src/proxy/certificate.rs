@@ -8,7 +8,7 @@ use crate::config;
 use crate::env::{Certificate, Disk};
 
 /// The one that the configuration asks for.
-pub(super) fn load(options: &config::Proxy, disk: &dyn Disk) -> Result<Certificate, Error> {
+pub(crate) fn load(options: &config::Proxy, disk: &dyn Disk) -> Result<Certificate, Error> {
     if options.is_self_signed {
         return Certificate::self_signed().map_err(|error| Error::Certificate(error.to_string()));
     }

@@ -1,7 +1,7 @@
 //! The Proxy: RocketMQ 5's gRPC clients on one side, remoting to the brokers of a whole cluster on the other.
 //!
 //! ```text
-//! socket -> grpc (HTTP/2, a task for each call, budgets) -> service (what each call means) -> brokers --> any master,
+//! socket -> grpc (HTTP/2, calls and their byte accounts) -> service (what each call means) -> brokers --> any master,
 //!                                                             |    |                                      in this process
 //!                      routes, catalogue (cached answers) <---'    '--> session (a link for each client) -> without a socket
 //! ```
@@ -45,6 +45,7 @@ use crate::env::{Env, TaskKind, Tasks, Tls};
 use crate::protocol::ids::Millis;
 use crate::remoting::{BACKLOG, Client, Transport, bind};
 
+pub(crate) use certificate::load as load_certificate;
 pub use error::Error;
 pub use metrics::Figures;
 pub use receipts::{Receipt, TransactionId};
@@ -140,6 +141,7 @@ impl Proxy {
     /// Takes no more calls, ends long polls and streams, and answers the rest. Consumers keep the messages that they have.
     pub async fn stop(self) {
         let serving = &self.shared.env.tasks;
+        let _late = tokio::time::timeout(STOP_PATIENCE, session::renew_last(&self.shared)).await;
         serving.cancel();
         if let Some(port) = self.remoting {
             port.close().await;

@@ -31,11 +31,16 @@ impl<'a> Receipt<'a> {
     /// # Errors
     /// When it is no receipt.
     pub fn parse(text: &'a str) -> Result<Receipt<'a>, Error> {
-        let handle = Handle::parse(text).map_err(|error| Error::refused(Code::InvalidReceiptHandle, error))?;
-        let mut fields = text.split(' ');
-        require!(fields.nth(7).is_some(), InvalidReceiptHandle, "the receipt {text:?} has no offset");
+        let invalid = |reason: String| Error::Refused(Code::InvalidReceiptHandle, reason);
+        let (handle, rest) = Handle::parse_with_rest(text).map_err(|error| invalid(error.to_string()))?;
+        let mut fields = rest.ok_or_else(|| invalid(format!("the receipt {text:?} has no offset")))?;
         let place = PhysicalOffset(fields.next().and_then(|place| place.parse().ok()).unwrap_or(-1));
         Ok(Receipt { handle, place, is_renewed: fields.next() == Some(RENEWED) })
+    }
+
+    pub(super) fn text(&self) -> String {
+        let text = self.handle.text() + " " + itoa::Buffer::new().format(self.place.0);
+        if self.is_renewed { text + " " + RENEWED } else { text }
     }
 
     pub(super) fn check_time(&self, now: Millis) -> Result<(), Error> {
@@ -51,8 +56,7 @@ impl<'a> Receipt<'a> {
 
 impl fmt::Display for Receipt<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.handle, self.place)?;
-        if self.is_renewed { write!(f, " {RENEWED}") } else { Ok(()) }
+        f.write_str(&self.text())
     }
 }
 
@@ -113,6 +117,10 @@ pub(super) struct Change {
 impl Change {
     /// Of a message that no consumer has tried.
     pub(super) const GIVE_BACK: Change = Change { millis: 0, suspend: true, is_own: true };
+
+    pub(super) fn renewal(millis: i64) -> Change {
+        Change { millis, suspend: false, is_own: true }
+    }
 }
 
 impl<'a> Delivery<'a> {
@@ -122,7 +130,7 @@ impl<'a> Delivery<'a> {
             consumer_group: self.group,
             topic: &handle.source.topic(self.topic, self.group),
             queue_id: handle.queue,
-            extra_info: &handle.to_string(),
+            extra_info: &handle.text(),
             offset: handle.offset,
             lite_topic: self.lite_topic,
         };
@@ -136,7 +144,7 @@ impl<'a> Delivery<'a> {
             consumer_group: self.group,
             topic: &handle.source.topic(self.topic, self.group),
             queue_id: handle.queue,
-            extra_info: &handle.to_string(),
+            extra_info: &handle.text(),
             offset: handle.offset,
             invisible_time: change.millis,
             lite_topic: self.lite_topic,

@@ -9,6 +9,7 @@ use super::brokers::{ANSWER_PATIENCE, SHORT_PATIENCE, body_of, command};
 use super::cache::Cache;
 use crate::cluster::registration::Registrar;
 use crate::env::Clock;
+use crate::ordered::Sorting;
 use crate::protocol::body::route::{BrokerData, ClusterInfo, TopicRouteData};
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
@@ -189,7 +190,7 @@ impl Route {
             })
         });
         let mut shares: Vec<Share> = shares.collect();
-        shares.sort_unstable_by(|one, other| one.master.name.cmp(&other.master.name));
+        shares.order_by(|one, other| one.master.name.cmp(&other.master.name));
         Route { data, shares, turn: AtomicUsize::new(turn) }
     }
 

@@ -53,6 +53,8 @@ pub struct Raft {
     pub(super) heard_at: Option<Moment>,
     /// When it stands.
     pub(super) election_at: Moment,
+    /// How much longer than usual it waits for votes, until there is a leader again.
+    pub(super) extension_millis: i64,
     /// Until then it stands with a log or with the consent of all voters: one of them may bring the log of a master into a new group.
     pub(super) founding_until: Moment,
     pub(super) committed: PhysicalOffset,
@@ -108,6 +110,7 @@ impl Raft {
             heard_at: (!is_new).then_some(now),
             // There is nobody it could have promised anything.
             election_at: if is_alone { now } else { now.plus(wait) },
+            extension_millis: 0,
             founding_until,
             recovery: Recovery::new(now, options.election_max_millis, deaf_until),
             committed,

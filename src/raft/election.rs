@@ -1,10 +1,16 @@
 //! Standing and voting.
+//!
+//! A canvass is short, so that split votes cost little. But a vote takes two writes, the candidate's and then the voter's, and disks may be slow. So a
+//! candidate's time runs from when its own vote is on disk, and is longer if that took long or if its last canvass went unanswered.
 
 use std::collections::BTreeSet;
 
 use super::core::State;
 use super::{LogEnd, MemberId, Membership, Message, Raft, Term};
 use crate::protocol::ids::{Moment, PhysicalOffset};
+
+/// So many of the longest election times a canvass is extended at most. It must end well before a voter that has lost its disk speaks again (`doubt.rs`).
+const EXTENSION_MAX: i64 = 2;
 
 /// Votes that are being collected.
 #[derive(Debug)]
@@ -17,6 +23,9 @@ pub(super) struct Canvass {
     pub(super) repeat_at: Moment,
     /// The old leader wants it so.
     takes_over: bool,
+    began: Moment,
+    /// Somebody has said no: more time would not have helped.
+    is_refused: bool,
 }
 
 impl Canvass {
@@ -40,7 +49,10 @@ impl Raft {
         if !self.is_voter() {
             return;
         }
-        if self.election_at <= now {
+        if self.is_time_up(now) {
+            if matches!(&self.state, State::Candidate(canvass) if !canvass.is_refused) {
+                self.extend_canvasses((2 * self.extension_millis).max(self.options.heartbeat_millis));
+            }
             return self.stand_before(now, log);
         }
         let repeat = now.plus(self.repeat_millis());
@@ -51,21 +63,43 @@ impl Raft {
         }
     }
 
+    /// A canvass is extended for voters that are slow, not for a candidate that has asked them and then stood still.
+    fn is_time_up(&self, now: Moment) -> bool {
+        let stood_still = |canvass: &Canvass| {
+            canvass.has_yes_of(self.me) && now.since(canvass.repeat_at) > 3 * self.options.heartbeat_millis
+        };
+        self.election_at <= now || matches!(&self.state, State::Candidate(canvass) if stood_still(canvass))
+    }
+
     fn repeat_millis(&self) -> i64 {
         (self.options.heartbeat_millis / 2).max(1)
     }
 
-    fn begin_canvass(&mut self, now: Moment, takes_over: bool) -> Canvass {
-        let heartbeat = self.options.heartbeat_millis;
-        // Far above the time of a vote and far below an election time: when votes are split, the next try is soon, and not at the same time.
-        self.election_at = now.plus(self.chance.between(heartbeat, 3 * heartbeat));
-        let repeat_at = now.plus(self.repeat_millis());
-        Canvass { granted: BTreeSet::new(), with_all: BTreeSet::new(), repeat_at, takes_over }
+    /// Far below an election time: when votes are split, the next try is soon, and not at the same time.
+    fn canvass_millis(&mut self) -> i64 {
+        self.chance.between(self.options.heartbeat_millis, 3 * self.options.heartbeat_millis)
+    }
+
+    fn extend_canvasses(&mut self, millis: i64) {
+        self.extension_millis = self.extension_millis.max(millis).min(EXTENSION_MAX * self.options.election_max_millis);
+    }
+
+    fn begin_canvass(&self, now: Moment, takes_over: bool) -> Canvass {
+        let (granted, with_all) = Default::default();
+        Canvass {
+            granted,
+            with_all,
+            repeat_at: now.plus(self.repeat_millis()),
+            takes_over,
+            began: now,
+            is_refused: false,
+        }
     }
 
     /// Asks whether it would be elected. Its term stays, so that one that was cut off disturbs nobody when it is back.
     fn stand_before(&mut self, now: Moment, log: LogEnd) {
         self.leader = None;
+        self.election_at = now.plus(self.canvass_millis());
         let mut canvass = self.begin_canvass(now, false);
         canvass.says_yes(self.me, self.is_sure(now));
         self.state = State::PreCandidate(canvass);
@@ -112,6 +146,7 @@ impl Raft {
         let term = self.hard.term.next();
         self.adopt_term(now, term);
         self.hard.voted_for = Some(self.me);
+        self.election_at = Moment(i64::MAX);
         self.state = State::Candidate(self.begin_canvass(now, takes_over));
         self.ask(log);
     }
@@ -214,6 +249,8 @@ impl Raft {
         self.learn_membership(now, membership);
         if granted {
             self.hard.voted_for = Some(from);
+            // A canvass of its own would depose the one that it has just voted for.
+            self.state = State::Follower;
             self.put_off_election(now);
         }
         self.promise(
@@ -230,21 +267,31 @@ impl Raft {
         if term > self.hard.term {
             return self.adopt_term(now, term);
         }
-        if granted && term == self.hard.term {
-            self.count(now, from, true);
+        match &mut self.state {
+            State::Candidate(_) if term == self.hard.term && granted => self.count(now, from, true),
+            State::Candidate(canvass) if term == self.hard.term => canvass.is_refused = true,
+            _ => {}
         }
     }
 
     /// Something is on disk; perhaps the own vote.
     pub(super) fn own_vote(&mut self, now: Moment) {
-        if self.saved.term == self.hard.term && self.saved.voted_for == Some(self.me) {
+        let repeat_at = now.plus(self.repeat_millis());
+        let State::Candidate(canvass) = &mut self.state else { return };
+        let is_saved = self.saved.term == self.hard.term && self.saved.voted_for == Some(self.me);
+        if is_saved && !canvass.has_yes_of(self.me) {
+            canvass.repeat_at = repeat_at;
+            let took = now.since(canvass.began);
+            // A voter may have to write the term first, and then its vote.
+            self.extend_canvasses(2 * took);
+            self.election_at = now.plus(self.canvass_millis() + self.extension_millis);
             self.count(now, self.me, self.is_sure(now));
         }
     }
 
     /// Votes that come after the canvass has ended elect nobody: a process that was stopped for long would lead where another does since.
     fn count(&mut self, now: Moment, from: MemberId, is_sure: bool) {
-        if self.election_at <= now {
+        if self.is_time_up(now) {
             return;
         }
         let State::Candidate(canvass) = &mut self.state else { return };

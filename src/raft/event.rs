@@ -17,7 +17,7 @@ pub struct Options {
 }
 
 impl Default for Options {
-    /// 200 ms, 1 to 2 s, 1 s (reference/ha.md section 5, rule 11).
+    /// 200 ms, 1 to 2 s, 1 s.
     fn default() -> Options {
         Options {
             heartbeat_millis: 200,

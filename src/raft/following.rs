@@ -30,6 +30,7 @@ impl Raft {
         }
         self.follow(now, Some(from));
         self.heard_at = Some(now);
+        self.extension_millis = 0;
         self.put_off_election(now);
         self.learn_membership(now, membership);
         self.leader_committed = self.leader_committed.max(committed);
@@ -38,6 +39,13 @@ impl Raft {
 
     fn answer_heartbeat(&mut self, to: MemberId, sent: Moment) {
         let (term, membership, has_room) = (self.hard.term, self.hard.membership.id, self.has_room);
+        if self.saved.term == term && self.saved != self.hard {
+            // Its leader would step down over a slow write that the lease does not rest on. Until that ends, this one is no successor.
+            self.say(
+                to,
+                Message::HeartbeatAnswer { term, sent, membership: self.saved.membership.id, has_room: false },
+            );
+        }
         self.promise(to, Message::HeartbeatAnswer { term, sent, membership, has_room });
     }
 

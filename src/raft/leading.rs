@@ -53,6 +53,7 @@ impl Raft {
         assert_eq!(self.saved.membership, self.hard.membership, "elected among other members");
         self.leader = None;
         self.heard_at = None;
+        self.extension_millis = 0;
         self.hard.membership.id.term = self.hard.term;
         // Its log is what the group has.
         self.hard.doubt = None;

@@ -349,3 +349,21 @@ fn who_has_forgotten_its_promises_answers_no_heartbeat_at_first() {
     answers(&mut raft, 10, 1, vote(3, 2, 100, false));
     assert_eq!(answers(&mut raft, 20, 1, heartbeat(3, 0)).len(), 1);
 }
+
+#[test]
+fn a_slow_vote_counts_unless_the_candidate_has_stood_still() {
+    for (step, expected) in [(100, Role::Leader), (1_000, Role::PreCandidate)] {
+        let mut raft = member();
+        raft.upkeep(Moment(0), LOG, &mut Vec::new());
+        let membership = raft.membership().clone();
+        let message = Message::PreVoteAnswer { term: Term(2), asked: Term(3), granted: true, membership };
+        let Some(Action::Save { hard }) = turn(&mut raft, 0, Event::Message { from: MemberId(1), message }).pop()
+        else {
+            panic!("it stands");
+        };
+        turn(&mut raft, 1_000, Event::Saved { hard });
+        (1_000..=2_000).step_by(step).for_each(|now| raft.upkeep(Moment(now), LOG, &mut Vec::new()));
+        answers(&mut raft, 2_000, 1, Message::VoteAnswer { term: Term(3), granted: true });
+        assert_eq!(raft.role(), expected);
+    }
+}

@@ -111,7 +111,8 @@ impl Client {
             return connection.call(command, timeout).await;
         }
         let began = self.shared.clock.monotonic();
-        let connection = self.connect_within(address, timeout).await?;
+        // Rare, and would make the future of every call large.
+        let connection = Box::pin(self.connect_within(address, timeout)).await?;
         let left = timeout.saturating_sub(self.shared.clock.monotonic().saturating_sub(began));
         connection.call(command, left).await
     }

@@ -3,16 +3,18 @@
 use std::collections::{HashMap, VecDeque};
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::Waker;
 use std::time::Duration;
 
 use super::budget::Portion;
 use super::outbound::Wire;
+use super::outgoing::Outgoing;
 use super::pace::{May, Pace, Room};
+use super::signs::Signs;
 use super::transport::Transport;
-use super::weight::{fitting, frame_length_max, weight};
+use super::weight::frame_length_max;
 use super::{CallError, CloseReason, Counters, PushError};
 use crate::env::mailbox::oneshot;
 use crate::protocol::codes::{language, version};
@@ -46,24 +48,9 @@ struct Shared {
     outbox: Mutex<Outbox>,
 }
 
-/// Signs of life that the connection's task leaves for the sweep; nothing is ordered by them.
-#[derive(Debug, Default)]
-pub(super) struct Signs {
-    /// Grows with every read and write that moved bytes.
-    pub(super) progress: AtomicU32,
-    /// Grows with every complete frame.
-    pub(super) frames: AtomicU32,
-    /// Part of a frame has arrived.
-    pub(super) in_frame: AtomicBool,
-    /// The socket takes no more bytes now.
-    pub(super) blocked: AtomicBool,
-    /// It took none between the last two sweeps either.
-    pub(super) stands_still: AtomicBool,
-}
-
 #[derive(Default)]
 struct Outbox {
-    commands: VecDeque<Command>,
+    commands: VecDeque<Outgoing>,
     /// Bytes of `commands` and of what the task has taken and not written yet.
     bytes: usize,
     /// At most so many of them came without being asked whether there is room: reads for the peer wait for it ([`Pace`]), and what they bring
@@ -103,7 +90,7 @@ pub(super) enum Writer {
 
 /// What the task finds when it looks into the outbox.
 pub(super) struct Turn {
-    pub(super) commands: VecDeque<Command>,
+    pub(super) commands: VecDeque<Outgoing>,
     pub(super) queued_bytes: usize,
     pub(super) closing: Option<CloseReason>,
     pub(super) draining: bool,
@@ -193,7 +180,7 @@ impl Connection {
         let mut outbox = self.outbox();
         self.check_room(&outbox, &command)?;
         command.opaque = outbox.next_opaque();
-        self.enqueue(&mut outbox, command, false);
+        self.enqueue(&mut outbox, Outgoing::Built(command), false);
         wake_to_write(outbox);
         Ok(())
     }
@@ -238,7 +225,7 @@ impl Connection {
         }
         command.opaque = opaque;
         outbox.calls.insert(opaque, sender);
-        self.enqueue(&mut outbox, command, false);
+        self.enqueue(&mut outbox, Outgoing::Built(command), false);
         wake_to_write(outbox);
         Ok(opaque)
     }
@@ -265,8 +252,8 @@ impl Connection {
         self.shared.outbox.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn enqueue(&self, outbox: &mut Outbox, command: Command, is_paced: bool) {
-        let bytes = weight(&command);
+    fn enqueue(&self, outbox: &mut Outbox, command: Outgoing, is_paced: bool) {
+        let bytes = command.weight();
         outbox.bytes += bytes;
         outbox.unpaced += if is_paced { 0 } else { bytes };
         self.shared.transport.outbound.take(bytes);
@@ -318,20 +305,20 @@ impl Connection {
 
     /// Ends a request with its answer (`None`: oneway). The request stops being in flight under the lock that enqueues its
     /// answer, so a draining task never sees neither of them.
-    pub(super) fn request_ends(&self, bytes: usize, answer: Option<Command>, is_paced: bool, writer: Writer) {
+    pub(super) fn request_ends(&self, bytes: usize, answer: Option<Outgoing>, is_paced: bool, writer: Writer) {
         self.shared.transport.requests.give_back(bytes);
         let mut outbox = self.outbox();
         let before = self.shared.inflight.fetch_sub(1, Ordering::SeqCst);
         assert!(before > 0, "a request ended that had not begun");
         if is_paced {
-            outbox.pace.end(answer.as_ref().map(weight), &self.shared.transport.outbound);
+            outbox.pace.end(answer.as_ref().map(Outgoing::weight), &self.shared.transport.outbound);
         }
         match answer {
             Some(answer) if !outbox.closed => {
                 if !is_paced && self.is_slow_peer(&outbox) {
                     outbox.closing.get_or_insert(CloseReason::SlowPeer);
                 }
-                self.enqueue(&mut outbox, fitting(answer), is_paced);
+                self.enqueue(&mut outbox, answer.fitting(), is_paced);
                 if writer == Writer::Task {
                     wake_to_write(outbox);
                 }
@@ -399,6 +386,19 @@ impl Connection {
             turn
         };
         turn.await.is_ok()
+    }
+
+    /// Whether a read for the peer would have to wait.
+    pub(crate) fn is_congested(&self) -> bool {
+        let outbox = self.outbox();
+        outbox.pace.may_read(outbox.bytes, self.room_for_answers()) != May::Begin
+    }
+
+    /// Waits until that is over, or the peer has gone.
+    pub(crate) async fn relieved(&self) {
+        if self.may_read().await {
+            self.read_nothing();
+        }
     }
 
     /// A read has brought nothing to be answered now.

@@ -247,10 +247,10 @@ fn at_hand(wire: &mut Option<Wire>) -> Result<&mut Wire, CloseReason> {
 fn hint(garbage: &Garbage) -> &'static str {
     match garbage {
         Garbage::Frame(FrameError::Tls) => {
-            "a client with TLS switched on (tls.enable=true); switch it off, this port is plaintext"
+            "a client with TLS switched on (tls.enable=true); switch it off, this port is plaintext. A gRPC client needs the port of [proxy]"
         }
         Garbage::Frame(FrameError::OtherProtocol { .. }) => {
-            "a browser, probe or scraper; the HTTP endpoint is [http] listen in container.toml"
+            "a gRPC client, which needs the port of [proxy]; or a browser, probe or scraper; the HTTP endpoint is [http] listen in container.toml"
         }
         Garbage::Frame(FrameError::Length { .. }) => {
             "a frame is at most 16 MiB; a bigger message must be split or compressed by its producer"

@@ -16,11 +16,10 @@ use super::counters::add;
 use super::driver::{deliver, end};
 use super::listener::Port;
 use super::open_set::{Member, OpenSet};
+use super::outgoing::Outgoing;
 use super::request::Service;
-use super::weight::weight;
 use super::{CloseReason, Connection};
 use crate::env::{Place, TaskKind};
-use crate::protocol::command::Command;
 
 /// Commands that one end takes before the other one has its turn, as with sockets.
 const HAND_OVER_MAX: usize = 64;
@@ -33,7 +32,7 @@ pub(super) struct Side {
     connection: Connection,
     service: Arc<dyn Service>,
     /// Taken out of its outbox; the other end had no room for them yet.
-    said: VecDeque<Command>,
+    said: VecDeque<Outgoing>,
     /// Weight of what the other end has taken since the last look.
     taken: usize,
     /// It takes nothing more.
@@ -126,11 +125,11 @@ impl Side {
             && self.has_room(context)
             && let Some(command) = other.said.pop_front()
         {
-            let bytes = weight(&command);
+            let bytes = command.weight();
             other.taken += bytes;
             count += 1;
             self.is_serving = true;
-            deliver(&self.connection, &*self.service, command, bytes);
+            deliver(&self.connection, &*self.service, command.build(), bytes);
             self.is_serving = false;
         }
         if count > 0 {

@@ -35,10 +35,12 @@ mod listener;
 mod local;
 mod open_set;
 mod outbound;
+mod outgoing;
 mod own_ports;
 mod pace;
 mod proxy_header;
 mod request;
+mod signs;
 mod transport;
 mod weight;
 
@@ -48,6 +50,7 @@ pub use counters::{CloseReason, Counters};
 pub use greeting::{Greeter, handshake};
 pub use limits::Limits;
 pub use listener::{BACKLOG, Listener, bind};
+pub use outgoing::Unbuilt;
 pub use request::{Gate, Left, ReplySlot, Request, Service, Ticket, Unsent};
 pub use transport::Transport;
 

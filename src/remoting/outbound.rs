@@ -11,9 +11,8 @@ use tokio::io::AsyncWrite;
 
 use super::Connection;
 use super::counters::{Counters, add};
-use super::weight::weight;
+use super::outgoing::Outgoing;
 use crate::env::Stream;
-use crate::protocol::command::Command;
 use crate::protocol::frame;
 
 /// Pieces of one `writev`. Java's Netty uses up to 1024; beyond some dozens nothing is gained.
@@ -35,7 +34,7 @@ pub(super) struct Wire {
 impl Wire {
     /// Writes `commands` as far as the socket takes them now; the weight of what was written when that is all. What is left over, or fails, is for the
     /// connection's task.
-    pub(super) fn write_now(&mut self, commands: VecDeque<Command>, connection: &Connection) -> Option<usize> {
+    pub(super) fn write_now(&mut self, commands: VecDeque<Outgoing>, connection: &Connection) -> Option<usize> {
         self.outbound.append(commands, connection.counters());
         // The task leaves a waker of its own when it finds the socket full.
         let mut nobody = Context::from_waker(Waker::noop());
@@ -61,14 +60,15 @@ impl Outbound {
     }
 
     /// Encodes `commands` behind what is there.
-    pub(super) fn append(&mut self, commands: VecDeque<Command>, counters: &Counters) {
+    pub(super) fn append(&mut self, commands: VecDeque<Outgoing>, counters: &Counters) {
         if commands.is_empty() {
             return;
         }
         add(&counters.frames_out, commands.len());
         let mut heads = BytesMut::with_capacity(commands.len() * HEAD_GUESS);
         for command in commands {
-            self.weight += weight(&command);
+            self.weight += command.weight();
+            let command = command.build();
             frame::encode_head(&command, &mut heads);
             for piece in command.body.pieces() {
                 if piece.len() <= COPY_MAX {

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use super::Connection;
 use super::connection::Writer;
+use super::outgoing::{Echo, Outgoing, Unbuilt};
 use crate::env::mailbox::oneshot;
-use crate::protocol::codes::{language, response, version};
-use crate::protocol::command::{Command, FLAG_RESPONSE, Serialization};
+use crate::protocol::codes::response;
+use crate::protocol::command::Command;
 
 /// Who answers the requests of a port.
 pub trait Service: Send + Sync + 'static {
@@ -67,8 +68,7 @@ pub struct Left {
 /// no client waits for nothing.
 #[must_use = "dropping the slot answers with an error"]
 pub struct ReplySlot {
-    opaque: i32,
-    serialization: Serialization,
+    echo: Echo,
     oneway: bool,
     suspended: bool,
     /// It counts among the reads for its peer.
@@ -100,8 +100,7 @@ impl ReplySlot {
 
     fn to(target: Target, request: &Command, bytes: usize) -> ReplySlot {
         ReplySlot {
-            opaque: request.opaque,
-            serialization: request.serialization,
+            echo: Echo { opaque: request.opaque, serialization: request.serialization },
             oneway: request.is_oneway(),
             suspended: false,
             paced: false,
@@ -114,6 +113,11 @@ impl ReplySlot {
     /// Answers. Opaque, response flag, header codec, version and language are set here; a oneway request's answer is dropped.
     pub fn answer(mut self, response: Command) {
         self.finish(response, false, Writer::Task);
+    }
+
+    /// Answers like [`answer`](ReplySlot::answer), with what the connection's task is to build.
+    pub fn answer_unbuilt(mut self, answer: Box<dyn Unbuilt>) {
+        self.hand_over(Outgoing::Unbuilt(self.echo, answer), false, Writer::Task);
     }
 
     /// Answers like [`answer`](ReplySlot::answer), but wakes no task for it: the answer goes out with what is returned. None when that is done, as there
@@ -161,6 +165,11 @@ impl ReplySlot {
         true
     }
 
+    /// Where the answer goes.
+    pub(crate) fn connection(&self) -> Option<&Connection> {
+        if let Some(Target::Connection(connection)) = &self.target { Some(connection) } else { None }
+    }
+
     /// Whether the client wants no answer, so that none needs to be built.
     #[must_use]
     pub fn is_oneway(&self) -> bool {
@@ -185,26 +194,25 @@ impl ReplySlot {
         self.gate = Some((gate, ticket));
     }
 
-    fn finish(&mut self, mut response: Command, given_up: bool, writer: Writer) {
+    fn finish(&mut self, response: Command, given_up: bool, writer: Writer) {
+        self.hand_over(Outgoing::Built(self.echo.answer(response)), given_up, writer);
+    }
+
+    fn hand_over(&mut self, response: Outgoing, given_up: bool, writer: Writer) {
         let Some(target) = self.target.take() else {
             return;
         };
         if let Some((gate, ticket)) = self.gate.take() {
             let (oneway, suspended) = (self.oneway, self.suspended);
-            gate.leave(&ticket, Left { response: response.code, oneway, given_up, suspended });
+            gate.leave(&ticket, Left { response: response.code(), oneway, given_up, suspended });
         }
-        response.opaque = self.opaque;
-        response.flag = FLAG_RESPONSE;
-        response.serialization = self.serialization;
-        response.version = version::OURS;
-        response.language = language::RUST;
         match target {
             Target::Connection(connection) => {
                 connection.request_ends(self.bytes, (!self.oneway).then_some(response), self.paced, writer);
             }
             Target::Local(sender) => {
                 // A caller that went away needs no answer.
-                let _ = sender.send(response);
+                let _ = sender.send(response.build());
             }
         }
     }
@@ -247,6 +255,9 @@ impl Drop for Unsent {
 
 impl fmt::Debug for ReplySlot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ReplySlot").field("opaque", &self.opaque).field("oneway", &self.oneway).finish_non_exhaustive()
+        f.debug_struct("ReplySlot")
+            .field("opaque", &self.echo.opaque)
+            .field("oneway", &self.oneway)
+            .finish_non_exhaustive()
     }
 }

@@ -4,6 +4,9 @@ use crate::protocol::codes::response;
 use crate::protocol::command::{Command, FLAG_RESPONSE};
 use crate::protocol::frame;
 
+/// What a command weighs without fields, remark and body.
+pub(super) const FIXED: usize = 160;
+
 /// Upper bound of a command's frame: JSON may write one byte of text as six.
 pub(super) fn frame_length_max(command: &Command) -> usize {
     let body = command.body.len();
@@ -12,7 +15,6 @@ pub(super) fn frame_length_max(command: &Command) -> usize {
 
 /// Bytes a command counts for while it waits: what it holds, which is more than its frame has.
 pub(super) fn weight(command: &Command) -> usize {
-    const FIXED: usize = 160;
     FIXED + command.ext.held_bytes() + command.remark.as_ref().map_or(0, String::len) + command.body.len()
 }
 

@@ -4,7 +4,7 @@
 //! role, inSyncReplicas, .. + replicas alive and in sync -> admitted with so many acknowledgements | not enough replicas
 //! ```
 //!
-//! Follows Java's `CommitLog.asyncPutMessage`, `needHandleHA`, `calcNeedAckNums`; reference/container.md section 5. The numbers of
+//! Follows Java's `CommitLog.asyncPutMessage`, `needHandleHA`, `calcNeedAckNums`. The numbers of
 //! the configuration count the leader; the numbers here do not.
 
 use crate::config::{Replication, Role};

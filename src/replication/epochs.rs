@@ -6,7 +6,7 @@
 //!   newest epoch both have: 2, with the same start; both hold it up to min(700, 800): the follower cuts back to 700
 //! ```
 //!
-//! Follows Java's `EpochFileCache.findConsistentPoint` and its file; reference/ha.md section 2. Unlike Java's, an epoch that begins
+//! Follows Java's `EpochFileCache.findConsistentPoint` and its file. Unlike Java's, an epoch that begins
 //! where the one before it began replaces it: two elections without a write between them lose no number.
 
 use std::fmt::Write as _;

@@ -207,6 +207,9 @@ impl Follower {
         }
         (self.failures, self.has_begun) = (0, true);
         if head.length > 0 {
+            if self.next.is_none() && head.at.0 > 0 && self.state == (State::Following { dialect: Dialect::Java }) {
+                tracing::warn!(from = %head.at, "a Java master sends a new slave only its newest file: older messages and timers are not here");
+            }
             self.next = Some(head.at + i64::try_from(head.length).unwrap_or(0));
             self.epoch = head.epoch;
         }

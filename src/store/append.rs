@@ -9,126 +9,27 @@
 //! costs more than the write itself.
 
 use std::collections::VecDeque;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
 use super::consume_queue::Queue;
+use super::dispatch::Digest;
 use super::error::{AppendError, Error};
 use super::layout;
 use super::lite;
+use super::message::{Append, Appended, Entry, NewMessage};
+use super::prepared::Prepared;
 use super::raw::Piece;
 use super::shared::Shared;
 use crate::env::File;
-use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
+use crate::protocol::ids::{Millis, PhysicalOffset, QueueOffset};
 use crate::protocol::properties;
-use crate::protocol::record::{self, BLANK_SIZE, NewRecord, RecordView};
-use crate::protocol::sys_flag;
+use crate::protocol::record::{self, BLANK_SIZE, NewRecord};
 
 /// Bytes a record may have beyond `maxMessageSize`: head, topic and properties (Java: `MessageExtEncoder`).
 const RECORD_OVERHEAD_MAX: usize = 64 * 1024;
-
-/// A message to store.
-#[derive(Clone, Debug)]
-pub struct NewMessage {
-    /// Topic; checked for use as a folder name, nothing else.
-    pub topic: Arc<str>,
-    /// Queue, not negative.
-    pub queue: QueueId,
-    /// The user's flag.
-    pub flag: i32,
-    /// Bits of `protocol::sys_flag`; the IPv6 bits are set here.
-    pub sys_flag: i32,
-    /// When the client made it.
-    pub born: Millis,
-    /// The client's address.
-    pub born_host: SocketAddr,
-    /// This broker's address.
-    pub store_host: SocketAddr,
-    /// How often a consumer gave it back.
-    pub reconsume_times: i32,
-    /// Where the half message of a committed transaction lies, else 0.
-    pub prepared_transaction_offset: PhysicalOffset,
-    /// Properties as they will be stored.
-    pub properties: Bytes,
-    /// The body.
-    pub body: Bytes,
-}
-
-impl NewMessage {
-    /// The message of a record, which was parsed from `bytes`.
-    #[must_use]
-    pub fn of_record(record: &RecordView<'_>, bytes: &Bytes) -> NewMessage {
-        NewMessage {
-            topic: record.topic.into(),
-            queue: record.queue_id,
-            flag: record.flag,
-            sys_flag: record.sys_flag,
-            born: record.born_timestamp,
-            born_host: record.born_host,
-            store_host: record.store_host,
-            reconsume_times: record.reconsume_times,
-            prepared_transaction_offset: record.prepared_transaction_offset,
-            properties: bytes.slice_ref(record.properties),
-            body: bytes.slice_ref(record.body),
-        }
-    }
-
-    /// What its record is made of.
-    #[must_use]
-    pub fn as_record(&self) -> NewRecord<'_> {
-        NewRecord {
-            topic: &self.topic,
-            queue_id: self.queue,
-            flag: self.flag,
-            sys_flag: self.sys_flag,
-            born_timestamp: self.born,
-            born_host: self.born_host,
-            store_host: self.store_host,
-            reconsume_times: self.reconsume_times,
-            prepared_transaction_offset: self.prepared_transaction_offset,
-            body: &self.body,
-            properties: &self.properties,
-        }
-    }
-
-    /// Half and rolled back messages have number 0 and no place in a queue.
-    fn has_place(&self) -> bool {
-        let transaction = sys_flag::transaction(self.sys_flag);
-        transaction != sys_flag::TRANSACTION_PREPARED && transaction != sys_flag::TRANSACTION_ROLLBACK
-    }
-}
-
-/// What is stored together or not at all: one message, or a client's batch.
-#[derive(Clone, Debug)]
-pub struct Append {
-    /// Messages; those of one queue get consecutive numbers, all lie in one file.
-    pub messages: SmallVec<[NewMessage; 1]>,
-}
-
-/// Where an [`Append`] went.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Appended {
-    /// Number of the first message in its queue.
-    pub queue_offset: QueueOffset,
-    /// Where each record starts.
-    pub physical: SmallVec<[PhysicalOffset; 1]>,
-    /// End of the last record: durable once the log is flushed up to here.
-    pub end: PhysicalOffset,
-    /// Store time of all its records.
-    pub store_time: Millis,
-}
-
-impl Appended {
-    /// Bytes of its records, which lie together in one file (Java: `wroteBytes`).
-    #[must_use]
-    pub fn bytes(&self) -> u64 {
-        let start = self.physical.first().copied().unwrap_or(self.end);
-        (self.end - start).unsigned_abs()
-    }
-}
 
 /// Bytes that were just written, for dispatch.
 pub(super) struct Chunk {
@@ -137,12 +38,14 @@ pub(super) struct Chunk {
     /// The queues of its records, in order, as far as they are known: of ten thousand topics each look-up takes what it reads
     /// from memory, not from the cache.
     pub(super) places: VecDeque<Place>,
+    /// Of those that dispatch need not read, in order.
+    pub(super) digested: VecDeque<Digested>,
 }
 
 impl Chunk {
     /// Bytes whose queues are to be looked up.
     pub(super) fn new(start: PhysicalOffset, bytes: Bytes) -> Chunk {
-        Chunk { start, bytes, places: VecDeque::new() }
+        Chunk { start, bytes, places: VecDeque::new(), digested: VecDeque::new() }
     }
 }
 
@@ -151,14 +54,22 @@ pub(super) struct Place {
     /// Where the record starts.
     pub(super) position: PhysicalOffset,
     pub(super) queue: Arc<Queue>,
-    offset: QueueOffset,
+    pub(super) offset: QueueOffset,
+}
+
+/// All that dispatch needs of a record beside its place.
+pub(super) struct Digested {
+    pub(super) position: PhysicalOffset,
+    pub(super) size: i32,
+    pub(super) store_time: Millis,
+    pub(super) digest: Digest,
 }
 
 /// What a batch became.
 pub(super) struct Outcome {
     pub(super) results: Vec<Result<Appended, AppendError>>,
     /// What was written, in order.
-    pub(super) chunks: Vec<Chunk>,
+    pub(super) chunks: SmallVec<[Chunk; 1]>,
     /// Why not everything was.
     pub(super) failure: Option<Error>,
     /// End of the last record that lacks a sector.
@@ -180,21 +91,30 @@ pub(super) struct Writer {
 
 /// Records of one file that are encoded and not yet written.
 struct Draft {
-    /// Index of each [`Append`] in the results.
-    members: Vec<usize>,
+    /// Where their results begin.
+    first: usize,
     /// Assigned numbers, to be taken back should the write fail.
     places: Vec<Place>,
+    digested: Vec<Digested>,
+    /// A record of the newest entry does.
+    lacks_sector: bool,
 }
 
-impl Draft {
-    fn with_capacity(appends: usize) -> Draft {
-        Draft { members: Vec::with_capacity(appends), places: Vec::with_capacity(appends) }
+fn check_queue(record: &NewRecord<'_>) -> Result<(), AppendError> {
+    layout::check_topic(record.topic).map_err(AppendError::TopicInvalid)?;
+    if record.queue_id.0 < 0 { Err(AppendError::QueueInvalid(record.queue_id.0)) } else { Ok(()) }
+}
+
+/// Bytes of a record that is not too long.
+fn checked_size(record: &NewRecord<'_>, body_max: usize) -> Result<usize, AppendError> {
+    if record.properties.len() > properties::LENGTH_MAX {
+        return Err(AppendError::PropertiesTooLarge { size: record.properties.len() });
     }
-}
-
-fn lacks_sector(message: &NewMessage, position: PhysicalOffset) -> bool {
-    let end = position + i64::try_from(record::size_of(&message.as_record())).unwrap_or(0);
-    super::record::texts_lack_sector(end, message.topic.as_bytes(), &message.properties)
+    if record.body.len() > body_max {
+        return Err(AppendError::MessageTooLarge { size: record.body.len(), max: body_max });
+    }
+    let (size, max) = (record::size_of(record), body_max + RECORD_OVERHEAD_MAX);
+    if size > max { Err(AppendError::MessageTooLarge { size, max }) } else { Ok(size) }
 }
 
 impl Writer {
@@ -222,23 +142,28 @@ impl Writer {
         }
     }
 
+    /// The file that was written last, with its start.
+    pub(super) fn file(&self) -> Option<(i64, &Arc<dyn File>)> {
+        self.file.as_ref().map(|(base, file)| (*base, file))
+    }
+
     /// A file was made.
     pub(super) fn prepared(&mut self, base: i64) {
         self.prepared = self.prepared.max(Some(base));
     }
 
-    /// Stores a batch.
-    pub(super) fn append(&mut self, batch: &[Append], now: Millis) -> Outcome {
-        let results = Vec::with_capacity(batch.len());
-        let mut outcome = Outcome { results, chunks: Vec::new(), failure: None, lacking: None };
+    /// Stores a batch of `count` entries.
+    pub(super) fn append<'a>(&mut self, count: usize, entry: &dyn Fn(usize) -> Entry<'a>, now: Millis) -> Outcome {
+        let results = Vec::with_capacity(count);
+        let mut outcome = Outcome { results, chunks: SmallVec::new(), failure: None, lacking: None };
         outcome.failure = self.erase_leftover().err();
-        let records = batch.iter().flat_map(|append| &append.messages);
-        self.buffer.reserve(records.map(|message| record::size_of(&message.as_record())).sum());
-        let mut draft = Draft::with_capacity(batch.len());
-        for append in batch {
-            let numbered = lite::numbered(&self.shared, append);
-            let append = numbered.as_ref().unwrap_or(append);
-            let size = match self.check(append) {
+        let mut draft = self.make_room((0..count).map(entry));
+        let body_max = self.shared.settings().max_message_bytes;
+        for entry in (0..count).map(entry) {
+            let numbered =
+                if let Entry::Messages(append) = entry { lite::numbered(&self.shared, append) } else { None };
+            let entry = numbered.as_ref().map_or(entry, Entry::Messages);
+            let size = match self.check(&entry, body_max) {
                 Ok(size) => size,
                 Err(error) => {
                     outcome.results.push(Err(error));
@@ -254,12 +179,15 @@ impl Writer {
                 outcome.results.push(Err(AppendError::NotWritable));
                 continue;
             }
-            draft.members.push(outcome.results.len());
-            let appended = self.encode(append, numbered.is_some(), now, &mut draft);
-            if append.messages.iter().zip(&appended.physical).any(|(message, at)| lacks_sector(message, *at)) {
-                outcome.lacking = Some(appended.end);
+            outcome.results.push(Ok(match &entry {
+                Entry::Messages(append) => self.encode(append, numbered.is_some(), now, &mut draft),
+                Entry::Prepared { topic, shared, messages } => {
+                    self.encode_prepared((topic, shared, messages), now, &mut draft)
+                }
+            }));
+            if std::mem::take(&mut draft.lacks_sector) {
+                outcome.lacking = Some(self.position());
             }
-            outcome.results.push(Ok(appended));
         }
         self.write(&mut draft, &mut outcome, false);
         if let Some(failure) = &outcome.failure {
@@ -272,26 +200,42 @@ impl Writer {
         outcome
     }
 
-    /// Bytes of all records of an append, if it may be stored.
-    fn check(&self, append: &Append) -> Result<usize, AppendError> {
-        let body_max = self.shared.settings().max_message_bytes;
+    /// Takes the memory that a batch needs at once.
+    fn make_room<'a>(&mut self, entries: impl Iterator<Item = Entry<'a>>) -> Draft {
+        let (mut bytes, mut records) = (0, 0);
+        for entry in entries {
+            entry.each_record(|record| {
+                bytes += record::size_of(record);
+                records += 1;
+            });
+        }
+        // So that the memory of the last write, which is still in the cache, can be used again.
+        self.shared.log.newest.forget();
+        self.buffer.reserve(bytes);
+        Draft {
+            first: 0,
+            places: Vec::with_capacity(records),
+            digested: Vec::with_capacity(records),
+            lacks_sector: false,
+        }
+    }
+
+    /// Bytes of all records of an entry, if it may be stored.
+    fn check(&self, entry: &Entry<'_>, body_max: usize) -> Result<usize, AppendError> {
         let mut size = 0;
-        for message in &append.messages {
-            layout::check_topic(&message.topic).map_err(AppendError::TopicInvalid)?;
-            if message.queue.0 < 0 {
-                return Err(AppendError::QueueInvalid(message.queue.0));
+        match entry {
+            Entry::Messages(append) => {
+                for record in append.messages.iter().map(NewMessage::as_record) {
+                    check_queue(&record)?;
+                    size += checked_size(&record, body_max)?;
+                }
             }
-            if message.properties.len() > properties::LENGTH_MAX {
-                return Err(AppendError::PropertiesTooLarge { size: message.properties.len() });
+            Entry::Prepared { shared, messages, .. } => {
+                check_queue(shared)?;
+                for (record, _) in messages.records(shared) {
+                    size += checked_size(&record, body_max)?;
+                }
             }
-            if message.body.len() > body_max {
-                return Err(AppendError::MessageTooLarge { size: message.body.len(), max: body_max });
-            }
-            let record = record::size_of(&message.as_record());
-            if record > body_max + RECORD_OVERHEAD_MAX {
-                return Err(AppendError::MessageTooLarge { size: record, max: body_max + RECORD_OVERHEAD_MAX });
-            }
-            size += record;
         }
         let file = usize::try_from(self.shared.log.segment_bytes()).unwrap_or(usize::MAX);
         match size {
@@ -340,13 +284,52 @@ impl Writer {
             if physical.is_empty() {
                 first = offset;
             }
-            let start = self.buffer.len();
-            let encoded = record::encode(&message.as_record(), &mut self.buffer);
-            assert!(encoded.is_ok(), "the lengths were checked");
-            record::patch(&mut self.buffer[start..], offset, position, now);
+            self.put((&message.as_record(), record::body_crc(&message.body)), offset, now, draft);
+            if message.has_place()
+                && let Some(digest) = Digest::of(&message.topic, &message.properties)
+            {
+                draft.digested.push(self.digested(position, now, digest));
+            }
             physical.push(position);
         }
         Appended { queue_offset: first, physical, end: self.position(), store_time: now }
+    }
+
+    fn encode_prepared(
+        &mut self,
+        (topic, shared, messages): (&Arc<str>, &NewRecord<'_>, &Prepared),
+        store_time: Millis,
+        draft: &mut Draft,
+    ) -> Appended {
+        let queue = self.shared.queues.get_or_create(topic, shared.queue_id, || Arc::clone(topic));
+        let records = messages.records(shared);
+        let (first, queues) = (queue.assign_many(records.len()), std::iter::repeat_n(queue, records.len()));
+        let mut physical = SmallVec::with_capacity(records.len());
+        for (number, ((record, message), queue)) in (0..).zip(records.zip(queues)) {
+            let (position, offset) = (self.position(), first + number);
+            self.put((&record, message.crc), offset, store_time, draft);
+            draft.places.push(Place { position, queue, offset });
+            draft.digested.push(self.digested(position, store_time, message.digest.clone()));
+            physical.push(position);
+        }
+        Appended { queue_offset: first, physical, end: self.position(), store_time }
+    }
+
+    /// Of the record that was encoded last.
+    fn digested(&self, position: PhysicalOffset, store_time: Millis, digest: Digest) -> Digested {
+        // A record is at most a commit log file long.
+        let size = i32::try_from(self.position() - position).unwrap_or(i32::MAX);
+        Digested { position, size, store_time, digest }
+    }
+
+    /// Encodes one record behind the others.
+    fn put(&mut self, (record, crc): (&NewRecord<'_>, u32), offset: QueueOffset, now: Millis, draft: &mut Draft) {
+        let (start, position) = (self.buffer.len(), self.position());
+        let encoded = record::encode_with_crc(record, crc, &mut self.buffer);
+        assert!(encoded.is_ok(), "the lengths were checked");
+        record::patch(&mut self.buffer[start..], offset, position, now);
+        draft.lacks_sector |=
+            super::record::texts_lack_sector(self.position(), record.topic.as_bytes(), record.properties);
     }
 
     /// Writes the draft; with `rolls` the file is full and the log goes on in the next one.
@@ -360,15 +343,17 @@ impl Writer {
             Ok(()) => {
                 self.shared.log.newest.keep(start, &bytes);
                 let places = std::mem::take(&mut draft.places).into();
-                outcome.chunks.push(Chunk { start, bytes, places });
+                let digested = std::mem::take(&mut draft.digested).into();
+                outcome.chunks.push(Chunk { start, bytes, places, digested });
             }
             Err(error) => {
                 draft.places.drain(..).rev().for_each(|place| place.queue.unassign(place.offset));
-                draft.members.iter().for_each(|member| outcome.results[*member] = Err(AppendError::NotWritable));
+                let unwritten = outcome.results[draft.first..].iter_mut().filter(|result| result.is_ok());
+                unwritten.for_each(|result| *result = Err(AppendError::NotWritable));
                 outcome.failure = Some(error);
             }
         }
-        draft.members.clear();
+        draft.first = outcome.results.len();
     }
 
     /// Writes at the end of the log, which moves on only when all of it was written; with `rolls` to the next file.

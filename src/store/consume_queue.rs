@@ -233,12 +233,18 @@ impl Queue {
 
     /// The offset for the next message of the log; moves on.
     pub(super) fn assign(&self) -> QueueOffset {
-        let mut state = self.lock();
-        state.next += 1;
-        QueueOffset(state.next - 1)
+        self.assign_many(1)
     }
 
-    /// The same, without moving on.
+    /// The offset for the first of so many.
+    pub(super) fn assign_many(&self, count: usize) -> QueueOffset {
+        let mut state = self.lock();
+        let first = state.next;
+        state.next += i64::try_from(count).unwrap_or(0);
+        QueueOffset(first)
+    }
+
+    /// The next one, without moving on.
     pub(super) fn assigned(&self) -> QueueOffset {
         QueueOffset(self.lock().next)
     }
@@ -302,6 +308,11 @@ impl Queue {
     pub(super) fn expired_end(&self) -> Option<i64> {
         let state = self.lock();
         (state.min == state.max() && state.min > 0).then_some(state.min)
+    }
+
+    /// Whether it has such an end, and was not told of that one.
+    pub(super) fn has_untold_end(&self) -> bool {
+        self.expired_end().is_some_and(|end| end != self.lock().told)
     }
 
     /// A queue of which nothing is here goes on where it is said to end, once this store numbers its messages. While a master does, it is empty: what is

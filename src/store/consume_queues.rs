@@ -15,6 +15,7 @@ use super::open_files::{FileId, OpenFiles};
 use super::tail::Slabs;
 use super::told::Told;
 use crate::env::{Disk, OpenMode};
+use crate::ordered::Sorting;
 use crate::protocol::ids::{PhysicalOffset, QueueId};
 use crate::protocol::lite;
 
@@ -23,7 +24,7 @@ use crate::protocol::lite;
 pub(super) struct TouchedFile {
     /// Its first unit.
     pub(super) unit: i64,
-    /// It was made by this write: its folder must be synced, too.
+    /// It may have been made for this write: its folder must be synced, too.
     pub(super) is_new: bool,
 }
 
@@ -113,7 +114,7 @@ impl Queues {
     pub(super) fn topics(&self) -> Vec<Arc<str>> {
         let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
         let mut topics: Vec<_> = table.keys().cloned().collect();
-        topics.sort_unstable();
+        topics.order();
         topics
     }
 
@@ -163,7 +164,7 @@ impl Queues {
             |name: &&Arc<str>| lite::split(name).is_some_and(|(of, _)| parent.is_none_or(|parent| parent == of));
         let mut names: Vec<_> =
             self.table.read().unwrap_or_else(PoisonError::into_inner).keys().filter(is_meant).cloned().collect();
-        names.sort_unstable();
+        names.order();
         names
     }
 
@@ -251,7 +252,7 @@ impl Queues {
     pub(super) fn all(&self) -> Vec<Arc<Queue>> {
         let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
         let mut topics: Vec<_> = table.iter().collect();
-        topics.sort_unstable_by(|a, b| a.0.cmp(b.0));
+        topics.order_by(|a, b| a.0.cmp(b.0));
         topics.into_iter().flat_map(|(_, queues)| queues.iter().cloned()).collect()
     }
 
@@ -352,7 +353,9 @@ impl Queues {
             bytes.extend_from_slice(now);
             let within = (at - blanks - file).unsigned_abs() * UNIT_BYTES as u64;
             open.write_all_at(within, &bytes).map_err(Error::io("write", &path))?;
-            touched.push(TouchedFile { unit: file, is_new: at - blanks == file });
+            // A file with nothing but blanks may be of an earlier life, which ended before it had synced the folder.
+            let is_new = at - blanks == file || at == write.queue.range().min.0;
+            touched.push(TouchedFile { unit: file, is_new });
             at += i64::try_from(now.len() / UNIT_BYTES).unwrap_or(0);
             rest = later;
         }
@@ -376,8 +379,8 @@ impl Queues {
         Ok(newest)
     }
 
-    /// Moves the beginning of a queue to its first unit that points at or behind `first`, and deletes files before it.
-    pub(super) fn advance_min(&self, disk: &dyn Disk, queue: &Queue, first: PhysicalOffset) -> Result<(), Error> {
+    /// Moves the beginning of a queue to its first unit that points at or behind `first`.
+    pub(super) fn advance_min(&self, queue: &Queue, first: PhysicalOffset) -> Result<(), Error> {
         let cuts = queue.cuts();
         let range = queue.range();
         let found = partition_point(range.min.0, range.max.0, |unit| {
@@ -385,7 +388,7 @@ impl Queues {
         })?;
         let physical = if found < range.max.0 { self.read_one(queue, found)? } else { None };
         queue.set_min(found, physical.map_or(i64::MAX, |unit| unit.physical.0), cuts);
-        self.delete_before(disk, queue, found, cuts)
+        Ok(())
     }
 
     /// The number of the first unit that points at or behind `end`; none when the queue has no such unit.
@@ -399,8 +402,10 @@ impl Queues {
         partition_point(range.min.0, range.max.0, is_before).map(Some)
     }
 
-    /// Deletes files all of whose units are below `min`; the newest file stays.
-    fn delete_before(&self, disk: &dyn Disk, queue: &Queue, min: i64, cuts: u32) -> Result<(), Error> {
+    /// Deletes files all of whose units are before the beginning of the queue; the newest file stays.
+    pub(super) fn delete_expired(&self, disk: &dyn Disk, queue: &Queue) -> Result<(), Error> {
+        let cuts = queue.cuts();
+        let min = queue.range().min.0;
         let Some(first_file) = queue.first_file() else { return Ok(()) };
         let newest = self.file_of((queue.file_end() - 1).max(0));
         let mut file = first_file;

@@ -3,6 +3,9 @@
 
 use std::sync::Arc;
 
+use smallvec::SmallVec;
+
+use super::append::{Digested, Place};
 use super::consume_queue::{Numbering, Pushed, Queue, Unit};
 use super::damage;
 use super::index::Key;
@@ -68,12 +71,16 @@ pub(super) struct Enqueued {
     pub(super) lite: Option<Box<Enqueued>>,
 }
 
-/// The queue a record has its number in; none for half and rolled back messages, but for a lost one.
-pub(super) fn queue_of(shared: &Shared, record: &RecordView<'_>) -> Option<Arc<Queue>> {
+/// Whether a record has a number in a queue: half and rolled back messages have none, but a lost one has.
+pub(super) fn has_place(record: &RecordView<'_>) -> bool {
     let transaction = sys_flag::transaction(record.sys_flag);
     let hidden = transaction == sys_flag::TRANSACTION_ROLLBACK || transaction == sys_flag::TRANSACTION_PREPARED;
-    let has_place = (!hidden || damage::is_lost(record)) && layout::check_topic(record.topic).is_ok();
-    has_place.then(|| shared.queues.get_or_create(record.topic, record.queue_id, || record.topic.into()))
+    (!hidden || damage::is_lost(record)) && layout::check_topic(record.topic).is_ok()
+}
+
+/// The queue a record has its number in.
+pub(super) fn queue_of(shared: &Shared, record: &RecordView<'_>) -> Option<Arc<Queue>> {
+    has_place(record).then(|| shared.queues.get_or_create(record.topic, record.queue_id, || record.topic.into()))
 }
 
 /// Whether a record changes the tables of the DLedger group to which this log belongs.
@@ -101,7 +108,7 @@ pub(super) fn dispatch(
     {
         return Ok(Dispatched::Hidden);
     }
-    let labels = Labels::of(record);
+    let labels = Labels::of(record.properties);
     let known = known.filter(|queue| !queue.is_deleted());
     let dispatched = match known.or_else(|| queue_of(shared, record)) {
         Some(queue) => {
@@ -112,9 +119,48 @@ pub(super) fn dispatch(
     };
     let rolled_back = sys_flag::transaction(record.sys_flag) == sys_flag::TRANSACTION_ROLLBACK;
     if shared.index.is_enabled() && !rolled_back {
-        shared.index.push(keys(record, &labels));
+        let key = |hash| Key { hash, physical: record.physical_offset, store_time: record.store_timestamp };
+        shared.index.push(key_hashes(record.topic, &labels).map(key));
     }
     Ok(dispatched)
+}
+
+/// What queue and index take from a message's properties.
+#[derive(Clone, Debug)]
+pub(super) struct Digest {
+    tags_code: i64,
+    key_hashes: SmallVec<[i32; 3]>,
+}
+
+impl Digest {
+    /// None for a message of which dispatch has to know more.
+    pub(super) fn of(topic: &str, properties: &[u8]) -> Option<Digest> {
+        let labels = Labels::of(properties);
+        let is_special = matches!(topic, SCHEDULE_TOPIC | topic_name::DLEDGER_TABLES | topic_name::DLEDGER_OFFSETS);
+        let is_plain = !is_special && lite::named(topic, properties).is_none();
+        let tags_code = java_hash::tags_code(labels.tags);
+        is_plain.then(|| Digest { tags_code, key_hashes: key_hashes(topic, &labels).collect() })
+    }
+
+    pub(super) fn add_unique_key(&mut self, topic: &str, unique_key: &str) {
+        self.key_hashes.insert(0, java_hash::index_key_hash(topic, unique_key));
+    }
+}
+
+/// As [`dispatch`], without a look at the record.
+pub(super) fn dispatch_digested(
+    shared: &Shared,
+    place: &Place,
+    record: &Digested,
+    numbering: Numbering,
+) -> Result<Dispatched, Gap> {
+    let &Digested { position: physical, size, store_time, ref digest } = record;
+    let unit = Unit { physical, size, tags_code: digest.tags_code };
+    let enqueued = push(shared, (&place.queue, place.offset), (unit, store_time), numbering)?;
+    if shared.index.is_enabled() {
+        shared.index.push(digest.key_hashes.iter().map(|&hash| Key { hash, physical, store_time }));
+    }
+    Ok(Dispatched::Readable(enqueued))
 }
 
 fn enqueue_lite(
@@ -150,14 +196,18 @@ fn enqueue(
     let size = i32::try_from(record.bytes.len()).unwrap_or(i32::MAX);
     let tags_code = tags_code(record, labels, &shared.options.delay_levels);
     let unit = Unit { physical: record.physical_offset, size, tags_code };
-    let arrival = Arrival {
-        topic: Arc::clone(&queue.topic),
-        queue: queue.id,
-        queue_offset: offset,
-        tags_code,
-        store_time: record.store_timestamp,
-        size,
-    };
+    push(shared, (queue, offset), (unit, record.store_timestamp), numbering)
+}
+
+fn push(
+    shared: &Shared,
+    (queue, offset): (&Arc<Queue>, QueueOffset),
+    (unit, store_time): (Unit, Millis),
+    numbering: Numbering,
+) -> Result<Enqueued, Gap> {
+    let Unit { size, tags_code, .. } = unit;
+    let arrival =
+        Arrival { topic: Arc::clone(&queue.topic), queue: queue.id, queue_offset: offset, tags_code, store_time, size };
     let push = queue.push(offset, unit, numbering, &shared.queues.slabs);
     shared.queues.list(queue, push.due);
     let restarted = match push.pushed {
@@ -182,14 +232,14 @@ struct Labels<'r> {
 }
 
 impl<'r> Labels<'r> {
-    fn of(record: &RecordView<'r>) -> Labels<'r> {
+    fn of(properties: &'r [u8]) -> Labels<'r> {
         const UNIQUE_KEY: &[u8] = key::UNIQ_KEY.as_bytes();
         const KEYS: &[u8] = key::KEYS.as_bytes();
         const TAGS: &[u8] = key::TAGS.as_bytes();
         const DELAY_LEVEL: &[u8] = key::DELAY_TIME_LEVEL.as_bytes();
         const LITE_OFFSET: &[u8] = key::INNER_MULTI_QUEUE_OFFSET.as_bytes();
         let mut labels = Labels::default();
-        for (name, value) in properties::pairs(record.properties) {
+        for (name, value) in properties::pairs(properties) {
             let label = match name {
                 UNIQUE_KEY => &mut labels.unique_key,
                 KEYS => &mut labels.keys,
@@ -216,12 +266,12 @@ fn tags_code(record: &RecordView<'_>, labels: &Labels<'_>, levels: &DelayLevels)
 }
 
 /// The keys of a record: its id, each word of KEYS, and since 5.5 its tag.
-fn keys(record: &RecordView<'_>, labels: &Labels<'_>) -> impl Iterator<Item = Key> {
+fn key_hashes(topic: &str, labels: &Labels<'_>) -> impl Iterator<Item = i32> {
     let words = labels.keys.unwrap_or_default().split(' ').filter(|word| !word.is_empty());
     let hashes = labels.unique_key.into_iter().chain(words);
-    let hashes = hashes.map(|word| java_hash::index_key_hash(record.topic, word));
-    let tag = labels.tags.map(|tag| tag_hash(record.topic, tag));
-    hashes.chain(tag).map(|hash| Key { hash, physical: record.physical_offset, store_time: record.store_timestamp })
+    let hashes = hashes.map(|word| java_hash::index_key_hash(topic, word));
+    let tag = labels.tags.map(|tag| tag_hash(topic, tag));
+    hashes.chain(tag)
 }
 
 /// The index hash of `topic#T#tag`.

@@ -13,8 +13,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::append::Chunk;
+use super::append::{Chunk, Digested, Place};
 use super::consume_queue::{Numbering, Queue};
+use super::damage;
 use super::dispatch::{self, Arrival, Dispatched, Gap};
 use super::record::{self, Found};
 use super::shared::Shared;
@@ -23,6 +24,8 @@ use crate::protocol::record::{BodyCrc, RecordView};
 
 /// Bytes of the log kept for dispatch. With SYNC_FLUSH they wait for the sync; at 200 MB/s this is 40 ms of them.
 const CHUNK_BYTES_MAX: usize = 8 << 20;
+/// Room for chunks that stays when there are none.
+const CHUNKS_KEPT: usize = 4;
 /// Bytes read when the log must be read again.
 const READ_BACK_BYTES: usize = 1 << 20;
 
@@ -100,7 +103,10 @@ impl News<'_> {
 
     /// A change of the tables was dispatched.
     fn change(&mut self, shared: &Shared, change: &RecordView<'_>, bytes: Bytes) {
-        self.changes.push((change.physical_offset, bytes));
+        // What is left of a damaged one may read as another change.
+        if !damage::is_lost(change) {
+            self.changes.push((change.physical_offset, bytes));
+        }
         if let Some((topic, units)) = dispatch::forget_gone(shared, change) {
             self.grown -= units.cast_signed();
             self.gone.push(topic);
@@ -108,8 +114,9 @@ impl News<'_> {
     }
 }
 
-fn ends_behind(record: &RecordView<'_>, position: PhysicalOffset) -> bool {
-    record.physical_offset + i64::try_from(record.bytes.len()).unwrap_or(i64::MAX) > position
+/// Whether so many bytes from `start` on lie before `end`.
+fn fits(start: PhysicalOffset, bytes: usize, end: PhysicalOffset) -> bool {
+    i64::try_from(bytes).is_ok_and(|bytes| start + bytes <= end)
 }
 
 impl Follow {
@@ -177,12 +184,22 @@ impl Follow {
         numbers: Numbers,
         news: &mut News<'_>,
     ) -> Result<(), Stuck> {
+        if self.dispatched < confirmed {
+            news.arrivals.reserve(self.chunks.front().map_or(0, |chunk| chunk.places.len()));
+        }
         while self.dispatched < confirmed && room > 0 && shared.index.has_room() {
+            if let Some((place, record)) = self.take_digested(confirmed) {
+                let dispatched = dispatch::dispatch_digested(shared, &place, &record, numbers.of(place.position));
+                news.add(dispatched.map_err(Stuck::Gap)?);
+                self.pass(record.size.into(), record.store_time);
+                room -= 1;
+                continue;
+            }
             let Some(bytes) = self.bytes_at_dispatched() else { break };
             let position = self.dispatched;
             match record::find(&bytes, position, BodyCrc::Trust) {
                 // Memory may hold what is not confirmed yet.
-                Found::Record(record) if ends_behind(&record, confirmed) => break,
+                Found::Record(record) if !fits(position, record.bytes.len(), confirmed) => break,
                 Found::Record(record) => {
                     if !self.is_deleted(record.topic) {
                         let queue = self.known_queue(position);
@@ -192,22 +209,21 @@ impl Follow {
                     if dispatch::is_change(shared, &record) {
                         news.change(shared, &record, bytes.slice(..record.bytes.len()));
                     }
-                    if record.store_timestamp.0 > 0 {
-                        self.newest_time = record.store_timestamp;
-                    }
-                    self.dispatched = position + i64::try_from(record.bytes.len()).unwrap_or(0);
+                    self.pass(i64::try_from(record.bytes.len()).unwrap_or(0), record.store_timestamp);
                     room -= 1;
                 }
                 Found::Blank if shared.log.file_end(position) > confirmed => break,
                 Found::Blank => {
                     self.dispatched = shared.log.file_end(position);
                 }
-                Found::Incomplete { needed } if i64::try_from(needed).is_ok_and(|len| position + len <= confirmed) => {
+                Found::Incomplete { needed } if fits(position, needed, confirmed) => {
                     // Only a piece that was read back ends within a record.
                     self.drop_first();
                     self.want(needed);
                     break;
                 }
+                // A master confirms as far as it has sent, which may be within a record.
+                Found::Incomplete { needed } if fits(position, needed, shared.log.written()) => break,
                 Found::Incomplete { .. } => {
                     let reason = "the record goes beyond the end of the log".to_owned();
                     return Err(Stuck::Damaged { position, reason });
@@ -216,11 +232,34 @@ impl Follow {
             }
         }
         if self.dispatched >= confirmed && self.chunks.is_empty() {
-            // Idle stores keep nothing.
-            self.chunks = VecDeque::new();
+            // Idle stores keep next to nothing.
+            self.chunks.shrink_to(CHUNKS_KEPT);
         }
         self.deleted.retain(|_, written| self.dispatched < *written);
         Ok(())
+    }
+
+    /// A record is dispatched. A chunk goes with its last one, so that the next write finds its memory free.
+    fn pass(&mut self, size: i64, store_time: Millis) {
+        if store_time.0 > 0 {
+            self.newest_time = store_time;
+        }
+        self.dispatched = self.dispatched + size;
+        let is_over = |chunk: &Chunk| usize::try_from(self.dispatched - chunk.start) == Ok(chunk.bytes.len());
+        if self.chunks.front().is_some_and(is_over) {
+            self.drop_first();
+        }
+    }
+
+    /// What was noted of the next record, if it is confirmed and its queue is still the one that it was written for.
+    fn take_digested(&mut self, confirmed: PhysicalOffset) -> Option<(Place, Digested)> {
+        let (at, Chunk { places, digested, .. }) = (self.dispatched, self.chunks.front_mut()?);
+        while digested.pop_front_if(|record| record.position < at).is_some() {}
+        let record =
+            digested.pop_front_if(|record| record.position == at && at + i64::from(record.size) <= confirmed)?;
+        while places.pop_front_if(|place| place.position < at).is_some() {}
+        let is_there = |place: &mut Place| place.position == at && self.deleted.is_empty() && !place.queue.is_deleted();
+        Some((places.pop_front_if(is_there)?, record))
     }
 
     fn is_deleted(&self, topic: &str) -> bool {

@@ -1,6 +1,7 @@
 //! Work that may block. The store says what should run, its owner runs it where waiting is allowed and gives the result back.
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -18,7 +19,8 @@ use super::reserve;
 use super::retention::{self, Disks, SegmentAge};
 use super::shared::Shared;
 use super::timers::{Step, Stepped};
-use crate::env::{DeviceId, Disk, LockGuard};
+use crate::env::{DeviceId, Disk, File, LockGuard};
+use crate::ordered::Sorting;
 use crate::protocol::ids::{Millis, PhysicalOffset};
 
 use super::append::Chunk;
@@ -58,6 +60,8 @@ pub(super) enum Work {
     },
     /// Make a file of the log before it is needed.
     CreateSegment { base: i64 },
+    /// Have the kernel find pages for what will be written soon.
+    TakeMemory { file: Arc<dyn File>, range: Range<u64> },
     /// Bring memory into the queue and index files.
     WriteTails(WriteTails),
     /// Read the log again for dispatch: memory had no room to keep it.
@@ -114,6 +118,7 @@ pub(super) struct Stop {
 pub(super) enum Done {
     SyncLog(Result<(), Error>),
     CreateSegment(Result<i64, Error>),
+    TakeMemory,
     WriteTails(TailsWritten),
     ReadBack(Result<Option<Chunk>, Error>),
     Survey(Result<Survey, Error>),
@@ -158,6 +163,7 @@ impl Job {
         match self.work {
             Work::SyncLog { .. } => "sync log",
             Work::CreateSegment { .. } => "create log file",
+            Work::TakeMemory { .. } => "take memory for log",
             Work::WriteTails(_) => "write queues",
             Work::ReadBack { .. } => "read log",
             Work::Survey => "survey disk",
@@ -189,9 +195,16 @@ impl Job {
                 Done::SyncLog(synced.and_then(|()| if noted { durable::note(disk, &path, to) } else { Ok(()) }))
             }
             Work::CreateSegment { base } => Done::CreateSegment(shared.log.create(base).map(|_| base)),
+            Work::TakeMemory { file, range } => {
+                file.will_write(range);
+                Done::TakeMemory
+            }
             Work::WriteTails(tails) => Done::WriteTails(tails.run(shared, disk)),
             Work::ReadBack { from, to, len } => Done::ReadBack(read_back(shared, from, to, len)),
-            Work::Survey => Done::Survey(survey(shared, disk)),
+            Work::Survey => {
+                shared.queues.told.save_expired(disk, &shared.queues, None);
+                Done::Survey(survey(shared, disk))
+            }
             Work::Delete { segments, first } => {
                 let mut deleted = 0;
                 let result = delete(shared, disk, &segments, first, &mut deleted);
@@ -283,9 +296,9 @@ impl Settle {
         }
         self.queue_files.retain(|written| written.queue.uses_file(written.file.unit));
         // Of two entries for one file the one that knows it to be new comes first.
-        self.queue_files.sort_unstable_by_key(|written| (id(written), !written.file.is_new));
+        self.queue_files.order_by_key(|written| (id(written), !written.file.is_new));
         self.queue_files.dedup_by_key(|written| id(written));
-        self.index_files.sort_unstable();
+        self.index_files.order();
         self.index_files.dedup();
         if self.queue_files.len() > FILES_SYNCED_ONE_BY_ONE {
             let root = &shared.options.store.root;
@@ -316,7 +329,7 @@ impl Settle {
         if !self.index_files.is_empty() {
             folders.push(shared.index.dir().clone());
         }
-        folders.sort_unstable();
+        folders.order();
         folders.dedup();
         for folder in &folders {
             disk.sync_dir(folder).map_err(Error::io("sync", folder))?;
@@ -346,7 +359,7 @@ fn survey(shared: &Shared, disk: &dyn Disk) -> Result<Survey, Error> {
     Ok(Survey { segments: retention::ages(&entries), disks })
 }
 
-/// Deletes log files oldest first, then what points into them.
+/// Deletes log files oldest first, then what points into them. Queues that lose their last message have their ends saved before.
 fn delete(
     shared: &Shared,
     disk: &dyn Disk,
@@ -354,6 +367,12 @@ fn delete(
     first: PhysicalOffset,
     deleted: &mut usize,
 ) -> Result<(), Error> {
+    let all = shared.queues.all();
+    let moved: Vec<_> = all.iter().filter(|queue| queue.needs_new_min(first)).collect();
+    moved.iter().try_for_each(|queue| shared.queues.advance_min(queue, first))?;
+    shared.queues.told.look_for_expired(&all);
+    // The reserve comes back with the space of these files.
+    shared.queues.told.save_expired(disk, &shared.queues, Some(&shared.options.store.reserve()));
     let dir = &shared.options.store.commit_log;
     for base in segments {
         let path = shared.log.path_of(*base);
@@ -362,25 +381,17 @@ fn delete(
         disk.sync_dir(dir).map_err(Error::io("sync", dir))?;
         *deleted += 1;
     }
-    for queue in shared.queues.all() {
-        if queue.needs_new_min(first) {
-            shared.queues.advance_min(disk, &queue, first)?;
-            if queue.expired_end().is_some() {
-                shared.queues.told.has_more();
-            }
-        }
-    }
-    if let Err(error) = shared.queues.told.save(disk, &shared.queues) {
-        // The files of the queues say it too; and a full disk is why files go.
-        tracing::warn!(%error, "the ends of queues cannot be kept");
-    }
+    // If there was no room for them before, there is now.
+    shared.queues.told.save_expired(disk, &shared.queues, None);
+    moved.iter().try_for_each(|queue| shared.queues.delete_expired(disk, queue))?;
     shared.index.delete_before(disk, first)
 }
 
 fn clean_queues(shared: &Shared, disk: &dyn Disk, first: PhysicalOffset) -> Result<(), Error> {
     for queue in shared.queues.all() {
         // A queue that knows its beginning since its start may still have files from before.
-        shared.queues.advance_min(disk, &queue, first)?;
+        shared.queues.advance_min(&queue, first)?;
+        shared.queues.delete_expired(disk, &queue)?;
     }
     shared.index.delete_before(disk, first)
 }

@@ -33,6 +33,10 @@ pub(crate) fn check_topic(topic: &str) -> Result<(), TopicError> {
     if topic.len() > TOPIC_BYTES_MAX {
         return Err(TopicError::TooLong { size: topic.len(), max: TOPIC_BYTES_MAX });
     }
+    // Without a branch for each byte, as nearly all names pass.
+    if topic.bytes().fold(true, |all, byte| all & matches!(byte, b'%' | b'-' | b'0'..=b'Z' | b'_'..=b'|')) {
+        return Ok(());
+    }
     let harmful = |c: char| c == '/' || c == '\\' || c.is_control();
     if topic == "." || topic == ".." || topic.contains(harmful) {
         return Err(TopicError::Character(topic.to_owned()));

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::append::{Append, NewMessage};
 use super::consume_queue::Queue;
+use super::message::{Append, NewMessage};
 use super::shared::Shared;
 use super::view::View;
 use crate::ordered::OrderedMap;
@@ -25,11 +25,9 @@ const TOPICS_MAX: usize = 2_000_000;
 const NUMBER_MAX: i64 = 1 << 48;
 
 /// The second queue that properties name.
-fn named<'p>(topic: &str, properties: &'p [u8]) -> Option<&'p str> {
+pub(super) fn named<'p>(topic: &str, properties: &'p [u8]) -> Option<&'p str> {
     // All that an ordinary message pays.
-    if !properties.contains(&b'$') {
-        return None;
-    }
+    memchr::memchr(b'$', properties)?;
     let queue = properties::get_stored(properties, key::INNER_MULTI_DISPATCH)?;
     (lite::split(queue)?.0 == topic).then_some(queue)
 }

@@ -9,6 +9,7 @@ use std::path::Path;
 
 use super::error::Error;
 use crate::env::Disk;
+use crate::ordered::set_of;
 use crate::protocol::ids::PhysicalOffset;
 
 /// Of a disk that loses more than this, the rest needs no list.
@@ -44,5 +45,5 @@ fn read(disk: &dyn Disk, path: &Path) -> Result<BTreeSet<PhysicalOffset>, Error>
     }
     let content = disk.read(path).map_err(Error::io("read", path))?;
     let text = String::from_utf8_lossy(&content);
-    Ok(text.lines().filter_map(|line| line.parse().ok().map(PhysicalOffset)).collect())
+    Ok(set_of(text.lines().filter_map(|line| line.parse().ok().map(PhysicalOffset))))
 }

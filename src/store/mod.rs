@@ -30,6 +30,7 @@
 //!
 //! Must not know: who waits for a flush, topics' settings, consumers, the network.
 
+mod ahead;
 mod append;
 mod aside;
 mod blocks;
@@ -51,12 +52,14 @@ pub(crate) mod layout;
 mod lite;
 mod log;
 mod lost;
+mod message;
 mod needed;
 mod newest;
 mod numbers;
 mod open_files;
 mod options;
 pub mod owner;
+mod prepared;
 mod queue_files;
 mod raw;
 mod read;
@@ -77,14 +80,15 @@ mod upkeep;
 mod view;
 mod walk;
 
-pub use append::{Append, Appended, NewMessage};
 pub use consume_queue::{Range, Unit};
 pub use dispatch::Arrival;
 pub use error::{AppendError, Error, ReadError, TopicError};
 pub use job::{Job, JobDone};
 pub use lite::LITE_QUEUE;
 pub use log::Patience;
+pub use message::{Append, Appended, Entry, NewMessage};
 pub use options::{Commits, Options};
+pub use prepared::Prepared;
 pub use read::{Batch, GetStatus, Read, ReadRequest};
 pub use recovery::{Phase, Progress, check_log};
 pub use run::{Run, RunEntry, RunLimit};

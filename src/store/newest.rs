@@ -33,7 +33,7 @@ impl Newest {
         self.start.store(start.0, Ordering::Relaxed);
     }
 
-    /// The end of the log goes back.
+    /// Another write comes, or the end of the log goes back.
     pub(super) fn forget(&self) {
         self.start.store(i64::MAX, Ordering::Relaxed);
         *self.written() = Default::default();

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::consume_queue::Queue;
+use super::damage;
 use super::dispatch;
 use super::error::Error;
 use super::lite;
@@ -48,7 +49,7 @@ pub(super) fn count(
 ) -> Result<Numbered, Error> {
     let (mut queues, mut changes) = (OrderedMap::new(), Vec::new());
     walk(shared, from, to, |record| {
-        if dispatch::is_change(shared, record) {
+        if dispatch::is_change(shared, record) && !damage::is_lost(record) {
             changes.push((record.physical_offset, Bytes::copy_from_slice(record.bytes)));
         }
         if deleted.get(record.topic).is_some_and(|written| record.physical_offset < *written) {

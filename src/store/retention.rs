@@ -6,6 +6,7 @@ use super::layout;
 use super::options::millis;
 use crate::config::Retention;
 use crate::env::{DiskSpace, Entry};
+use crate::ordered::Sorting;
 use crate::protocol::ids::{Millis, Now};
 
 /// A log file as retention sees it.
@@ -26,7 +27,7 @@ pub(super) fn ages(entries: &[Entry]) -> Vec<SegmentAge> {
         Some(SegmentAge { base, modified: Millis(entry.modified_millis), bytes: entry.len })
     };
     let mut ages: Vec<_> = entries.iter().filter(|entry| !entry.is_dir).filter_map(age).collect();
-    ages.sort_unstable_by_key(|segment| segment.base);
+    ages.order_by_key(|segment| segment.base);
     ages
 }
 

@@ -5,13 +5,15 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use super::append::{Append, Appended, Writer};
+use super::ahead::Ahead;
+use super::append::Writer;
 use super::cut::Cut;
 use super::dispatch::Arrival;
 use super::error::{AppendError, Error};
 use super::flush::Flush;
 use super::follow::{Follow, News, Stuck};
 use super::job::{Done, Job, JobDone, Stop, Work, WriteTails};
+use super::message::{Append, Appended, Entry};
 use super::options::millis;
 use super::recovery::Outcome;
 use super::role::Role;
@@ -73,6 +75,7 @@ pub struct Store {
     /// It was opened with less than its group had committed.
     lacks_committed: bool,
     disk_full: Option<String>,
+    ahead: Ahead,
     pub(super) stopping: bool,
     lock: Option<Box<dyn LockGuard>>,
     damaged: Option<PhysicalOffset>,
@@ -88,6 +91,8 @@ impl Store {
         let (unsynced_files, unsynced_index) = (recovered.unsynced_files, recovered.unsynced_index);
         shared.newest_time.store(newest_time.0, Ordering::Relaxed);
         shared.deletions.cut_back(end);
+        // Java keeps no such file, and the disk may have been full.
+        shared.queues.told.look_for_expired(&shared.queues.all());
         shared.queues.end_as_told(true);
         let mut flush = Flush::new(shared.options.store.flush.clone(), end, now);
         if let Some(committed) = committed {
@@ -97,6 +102,7 @@ impl Store {
             writer: Writer::new(Arc::clone(&shared), end),
             role: Role::Leading { from: end },
             cut: None,
+            ahead: Ahead::default(),
             flush,
             follow: Follow::new(dispatched, newest_time),
             upkeep: Upkeep::new(&shared, checkpoint, dispatched, now, unsynced_files, unsynced_index),
@@ -140,11 +146,21 @@ impl Store {
     /// One result per [`Append`], in order. With SYNC_FLUSH a producer is answered when [`Event::Flushed`] has reached
     /// [`Appended::end`].
     pub fn append(&mut self, batch: &[Append], now: Millis) -> Vec<Result<Appended, AppendError>> {
+        self.append_entries(batch.len(), &|index| Entry::Messages(&batch[index]), now)
+    }
+
+    /// The same for `count` entries in either form.
+    pub fn append_entries<'a>(
+        &mut self,
+        count: usize,
+        entry: &dyn Fn(usize) -> Entry<'a>,
+        now: Millis,
+    ) -> Vec<Result<Appended, AppendError>> {
         let following = (!self.is_leading()).then_some(AppendError::NotLeading);
         if let Some(refusal) = self.refusal().or(following) {
-            return batch.iter().map(|_| Err(refusal.clone())).collect();
+            return vec![Err(refusal); count];
         }
-        let outcome = self.writer.append(batch, now);
+        let outcome = self.writer.append(count, entry, now);
         for chunk in outcome.chunks {
             self.follow.keep(chunk);
         }
@@ -158,10 +174,10 @@ impl Store {
         outcome.results
     }
 
-    /// As [`Store::append`], also above `diskSpaceWarningLevelRatio`: for what lets an old file go.
-    pub fn append_forward(&mut self, batch: &[Append], now: Millis) -> Vec<Result<Appended, AppendError>> {
+    /// Lets `append` write also above `diskSpaceWarningLevelRatio`: for what lets an old file go.
+    pub fn even_when_full<T>(&mut self, append: impl FnOnce(&mut Store) -> T) -> T {
         let full = self.disk_full.take();
-        let results = self.append(batch, now);
+        let results = append(self);
         self.shared.is_full.fetch_or(full.is_some(), Ordering::Relaxed);
         self.disk_full = full;
         results
@@ -281,6 +297,7 @@ impl Store {
             self.upkeep.segment_failed = Some(base);
             jobs.push(self.job(Work::CreateSegment { base }));
         }
+        jobs.extend(self.memory_wanted(steady).map(|work| self.job(work)));
         if let Some((from, len)) = self.follow.start_read_back() {
             let to = self.flush.confirmed();
             jobs.push(self.job(Work::ReadBack { from, to, len }));
@@ -308,6 +325,13 @@ impl Store {
     fn file_wanted(&self) -> Option<i64> {
         let begins_anywhere = !self.is_leading() && self.written() == self.shared.log.first();
         if begins_anywhere { None } else { self.writer.file_wanted() }
+    }
+
+    fn memory_wanted(&mut self, now: Moment) -> Option<Work> {
+        let (end, (base, file)) = (self.written(), self.writer.file().filter(|_| !self.stopping)?);
+        let range = self.ahead.due(now, end, PhysicalOffset(base + self.shared.log.segment_bytes()))?;
+        let within = |position: PhysicalOffset| (position.0 - base).unsigned_abs();
+        Some(Work::TakeMemory { file: Arc::clone(file), range: within(range.start)..within(range.end) })
     }
 
     fn job(&self, work: Work) -> Job {
@@ -373,6 +397,7 @@ impl Store {
                     self.fail(error, &mut events);
                 }
             }
+            Done::TakeMemory => self.ahead.done(),
             Done::CleanQueues(result) => {
                 self.upkeep.running = false;
                 self.forget_deleted_files();

@@ -10,16 +10,21 @@
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
+use super::consume_queue::Queue;
 use super::consume_queues::Queues;
 use super::error::Error;
 use super::job::Work;
 use super::layout;
+use super::reserve;
 use super::store::Store;
 use crate::env::Disk;
 use crate::protocol::body::queue_ends::QueueEnds;
 use crate::protocol::ids::{PhysicalOffset, QueueId};
+
+/// The first line of a file that may lack queues which this copy has never seen.
+const PARTIAL: &str = "partial\n";
 
 /// The file.
 pub(super) struct Told {
@@ -27,13 +32,18 @@ pub(super) struct Told {
     /// It has something, or is to have.
     is_used: AtomicBool,
     is_dirty: AtomicBool,
+    /// It lacks the end of a queue whose messages have expired here. Locked while that is saved.
+    lacks_expired: Mutex<bool>,
+    /// The log had lost its beginning before there was a file, and nobody has told the ends since.
+    is_partial: AtomicBool,
     /// One writer at a time.
     writing: Mutex<()>,
 }
 
 impl Told {
     pub(super) fn new(path: PathBuf) -> Told {
-        Told { path, is_used: AtomicBool::new(false), is_dirty: AtomicBool::new(false), writing: Mutex::default() }
+        let (is_used, is_dirty, lacks_expired, is_partial, writing) = Default::default();
+        Told { path, is_used, is_dirty, lacks_expired, is_partial, writing }
     }
 
     /// Queues have gone, with what was told of them.
@@ -43,18 +53,37 @@ impl Told {
         }
     }
 
-    /// All messages of some queue have expired.
-    pub(super) fn has_more(&self) {
-        self.is_used.store(true, Ordering::Release);
-        self.is_dirty.store(true, Ordering::Release);
+    /// Notes whether one of these queues has lost its last message, and the file does not say so.
+    pub(super) fn look_for_expired(&self, queues: &[Arc<Queue>]) {
+        if queues.iter().any(|queue| queue.has_untold_end()) {
+            self.is_used.store(true, Ordering::Release);
+            *self.lacks_expired.lock().unwrap_or_else(PoisonError::into_inner) = true;
+        }
     }
 
-    /// Tells queues what the file says.
-    pub(super) fn load(&self, disk: &dyn Disk, queues: &Queues) -> Result<(), Error> {
+    /// Saves the ends of such queues, on a full disk with the space of `reserve`. A failure stops nothing: their own files say them too, a full disk is
+    /// why files go, and every survey tries again.
+    pub(super) fn save_expired(&self, disk: &dyn Disk, queues: &Queues, reserve: Option<&Path>) {
+        let mut lacks = self.lacks_expired.lock().unwrap_or_else(PoisonError::into_inner);
+        if !*lacks {
+            return;
+        }
+        self.is_out_of_date();
+        let save = || self.save(disk, queues);
+        match reserve.map_or_else(save, |reserve| reserve::with_room(disk, reserve, save)) {
+            Ok(()) => *lacks = false,
+            Err(error) => tracing::warn!(%error, "the ends of queues cannot be kept"),
+        }
+    }
+
+    /// Tells queues what the file says; the log begins at `first`.
+    pub(super) fn load(&self, disk: &dyn Disk, queues: &Queues, first: PhysicalOffset) -> Result<(), Error> {
         if !disk.exists(&self.path) {
+            self.is_partial.store(first.0 > 0, Ordering::Release);
             return Ok(());
         }
         let content = disk.read(&self.path).map_err(Error::io("read", &self.path))?;
+        self.is_partial.store(content.starts_with(PARTIAL.as_bytes()), Ordering::Release);
         for (end, queue, topic) in String::from_utf8_lossy(&content).lines().filter_map(parse) {
             queues.get_or_create(topic, queue, || topic.into()).tell_end(end);
             self.is_used.store(true, Ordering::Release);
@@ -68,9 +97,9 @@ impl Told {
         if !self.is_dirty.swap(false, Ordering::AcqRel) {
             return Ok(());
         }
-        let mut text = String::new();
+        let mut text = String::from(if self.is_partial.load(Ordering::Acquire) { PARTIAL } else { "" });
         for queue in queues.all() {
-            if let Some(end) = queue.told_end().or_else(|| queue.expired_end()) {
+            if let Some(end) = queue.told_end().max(queue.expired_end()) {
                 // Writing to a string does not fail.
                 let _infallible = writeln!(text, "{end} {} {}", queue.id, queue.topic);
             }
@@ -120,6 +149,7 @@ impl Store {
                 queues.get_or_create(topic, QueueId(*queue), || topic.as_str().into()).tell_end(*end);
             }
         }
+        queues.told.is_partial.store(false, Ordering::Release);
         queues.told.is_used.store(true, Ordering::Release);
         queues.told.is_out_of_date();
         self.upkeep.ends_to_keep = Some(PhysicalOffset(told.position));
@@ -136,7 +166,9 @@ impl Store {
     /// Whether the log does not begin with its first message, and nobody has ever said where queues end that have none in it.
     #[must_use]
     pub fn lacks_ends(&self, disk: &dyn Disk) -> bool {
-        self.shared.log.first() > PhysicalOffset(0) && !disk.exists(&self.shared.queues.told.path)
+        let told = &self.shared.queues.told;
+        self.shared.log.first() > PhysicalOffset(0)
+            && (told.is_partial.load(Ordering::Acquire) || !disk.exists(&told.path))
     }
 
     /// Up to where the log had gone when the ends were told that are on disk now; none in a life in which nobody was asked.

@@ -23,7 +23,7 @@ use super::options::millis;
 use super::retention;
 use super::shared::{Shared, index_file_name};
 use super::store::{Event, Store};
-use crate::ordered::OrderedMap;
+use crate::ordered::{OrderedMap, Sorting};
 use crate::protocol::ids::{Millis, Moment, Now, PhysicalOffset};
 
 /// Units in memory before dispatch waits for them to be written: 24 bytes each. From half of that on all tails are written,
@@ -138,7 +138,7 @@ impl Upkeep {
 
     fn shortening(&mut self) -> Vec<Arc<Queue>> {
         self.shortening.append(&mut self.shortened);
-        self.shortening.sort_unstable_by_key(|queue| queue.serial);
+        self.shortening.order_by_key(|queue| queue.serial);
         self.shortening.dedup_by_key(|queue| queue.serial);
         self.shortening.retain(|queue| !queue.is_deleted());
         self.shortening.clone()

@@ -8,7 +8,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use crate::child::Child;
-use crate::support::{Outcome, broker_table, free_port};
+use crate::support::{Outcome, PATIENT, broker_table, free_port};
 
 /// `mqcontainer bench` in the folder of a container, so that it asks the NameServer that is configured there.
 fn bench(folder: &Path, arguments: &[&str]) -> Command {
@@ -112,7 +112,7 @@ fn a_server_that_dies_in_a_run_leaves_a_table() -> Outcome<()> {
 
 #[test]
 fn refused_one_way_messages_are_not_sent() -> Outcome<()> {
-    let tables = broker_table("b", free_port()) + "maxMessageSize = 2048\n";
+    let tables = broker_table("b", free_port()) + "maxMessageSize = 2048\n" + PATIENT;
     let mut server = Child::start_with(&tables)?;
     server.wait_until_ready()?;
     let send = |size: &str| {

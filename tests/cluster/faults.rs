@@ -106,6 +106,7 @@ impl Scene {
         self.network.set(SLAVE, MASTER, to_master);
         let answers = self.draws.between(6, 30);
         self.answered(answers).await;
+        until("a packet is harmed", || async { self.network.has_harmed() }).await;
         if to_slave == Way::CUT || to_master == Way::CUT {
             let late = self.journal.late() + self.draws.between(1, 6);
             self.journal.wait_for_late(late).await;

@@ -59,7 +59,8 @@ impl Member {
     /// Starts it and waits until its store is open; a master that crashed may ask its slave before it serves.
     pub fn start(&mut self) -> Outcome<()> {
         let mut command = self.command(env!("CARGO_BIN_EXE_mqcontainer"));
-        let (process, _table) = Process::begin(command.args(["--log", "error", "-c"]).arg(&self.file))?;
+        let level = std::env::var("FAULTS_LOG").unwrap_or_else(|_| "error".to_owned());
+        let (process, _table) = Process::begin(command.args(["--log", &level, "-c"]).arg(&self.file))?;
         self.process = Some(process);
         Ok(())
     }
@@ -113,6 +114,13 @@ impl Member {
     /// SIGTERM, and a clean end.
     pub fn stop(&mut self) -> Outcome<()> {
         self.process.take().ok_or("not running")?.stop()
+    }
+
+    /// SIGTERM, which a JVM has in its exit status however cleanly it ends.
+    pub fn stop_java(&mut self) -> Outcome<()> {
+        let process = self.process.take().ok_or("not running")?;
+        process.signal(Signal::TERM)?;
+        process.ended().map(drop)
     }
 
     /// SIGSTOP: it stands still until it is told to go on.

@@ -93,6 +93,10 @@ impl Network {
         self.wire.ways.lock().unwrap().iter_mut().for_each(|ways| ways.fill(Way::default()));
         self.wire.harmed.swap(0, Ordering::Relaxed)
     }
+
+    pub fn has_harmed(&self) -> bool {
+        self.wire.harmed.load(Ordering::Relaxed) > 0
+    }
 }
 
 impl Drop for Network {
@@ -169,7 +173,8 @@ impl Wire {
     async fn carry(self: Arc<Self>, from: Host) {
         let mut packet = vec![0; PACKET_BYTES];
         loop {
-            let length = self.interfaces[from.0].recv(&mut packet).await.unwrap();
+            // The namespaces end before this task.
+            let Ok(length) = self.interfaces[from.0].recv(&mut packet).await else { return };
             let Some(to) = Host::addressed_by(&packet[..length], self.interfaces.len()) else { continue };
             match self.delay(from, to) {
                 None => {}
@@ -196,6 +201,6 @@ impl Wire {
     }
 
     async fn deliver(&self, to: Host, packet: &[u8]) {
-        self.interfaces[to.0].send_all(packet).await.unwrap();
+        let _gone = self.interfaces[to.0].send_all(packet).await;
     }
 }

@@ -6,7 +6,7 @@ use tempfile::TempDir;
 
 use crate::load;
 use crate::member::{self, Member, Place};
-use crate::support::{Outcome, Peer, broker_table, free_port, send_command, until};
+use crate::support::{Outcome, PATIENT, Peer, broker_table, free_port, send_command, until};
 
 /// Where each of a pair's processes runs.
 #[derive(Clone, Copy)]
@@ -48,7 +48,7 @@ impl Pair {
             format!(
                 "{}{}{role}brokerIP1 = \"{ip}\"\nbrokerIP2 = \"{ip}\"\nstorePathRootDir = \"{}\"\n\
                  flushDiskType = \"{flush}\"\nmappedFileSizeCommitLog = \"2MiB\"\n{kept}totalReplicas = 2\n\
-                 inSyncReplicas = 2\nslaveTimeout = 1000\n{more}",
+                 inSyncReplicas = 2\nslaveTimeout = 1000\nsyncFlushTimeout = \"1h\"\n{PATIENT}{more}",
                 container(place),
                 broker_table("a", port),
                 path.join(name).display(),

@@ -100,6 +100,10 @@ async fn what_comes_due_without_its_master_is_delivered_once_by_another() -> Out
         let mut fleet = Fleet::start(AUTO).await?;
         fleet.create_topic("T").await?;
         fleet.until_in_sync(0, 2).await;
+        if !beside {
+            // Container 1 has the acting slave and the master of group 1: that master goes, group 2's stays elsewhere.
+            fleet.peer.remove_broker(&fleet.container(1).admin.clone(), &name(1)).await?;
+        }
         let master = fleet.broker(0, 0);
         for number in 0..4 {
             // Level 2 is 5 s: time enough to take the master away, and nothing depends on that.
@@ -107,10 +111,6 @@ async fn what_comes_due_without_its_master_is_delivered_once_by_another() -> Out
         }
         fleet.until_in_sync(0, 2).await;
         fleet.take_away(0).await?;
-        if !beside {
-            // Container 1 has the acting slave and the master of group 1: that master goes, group 2's stays elsewhere.
-            fleet.peer.remove_broker(&fleet.container(1).admin.clone(), &name(1)).await?;
-        }
         until("all that was delayed has come", || async { arrived(&fleet).await.len() >= 4 }).await;
         let expected: Vec<String> = (0..4).map(|number| format!("delayed {number}")).collect();
         assert_eq!(arrived(&fleet).await, expected);
@@ -279,7 +279,7 @@ async fn locks_and_sends_with_fewer_replicas() -> Outcome<()> {
     let mut fleet = Fleet::start(STRICT).await?;
     fleet.create_topic("T").await?;
     fleet.until_in_sync(0, 2).await;
-    assert_eq!(locked(&fleet).await?, 1);
+    until("three lock", || async { locked(&fleet).await.is_ok_and(|count| count == 1) }).await;
     fleet.peer.send(&fleet.broker(0, 0), "T", "three replicas").await?;
 
     // Two of three: the master of group 0 and its slave 1.
@@ -290,6 +290,7 @@ async fn locks_and_sends_with_fewer_replicas() -> Outcome<()> {
 
     fleet.take_away(1).await?;
     fleet.until_members(0, 1).await;
+    fleet.until_in_sync(0, 0).await;
     until("one of three locks nothing", || async { locked(&fleet).await.is_ok_and(|count| count == 0) }).await;
     let refused =
         fleet.peer.send(&fleet.broker(0, 0), "T", "one replica").await.expect_err("inSyncReplicas = 2").to_string();

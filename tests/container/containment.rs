@@ -20,6 +20,15 @@ async fn ready_line(running: &Running, name: &str) -> Outcome<(u16, String)> {
     Ok((status, line.unwrap_or_default().to_owned()))
 }
 
+/// Until the container is not ready and says all of this about one broker.
+async fn until_unready(running: &Running, name: &str, said: &[&str]) {
+    until(&format!("{name} shows {said:?}"), || async {
+        let line = ready_line(running, name).await;
+        line.is_ok_and(|(status, line)| status == 503 && said.iter().all(|words| line.contains(*words)))
+    })
+    .await;
+}
+
 async fn until_serving(running: &Running, name: &str) {
     until("the broker serves", || async {
         ready_line(running, name).await.is_ok_and(|(_, line)| line.ends_with(" serving"))
@@ -39,14 +48,9 @@ async fn a_taken_port_and_a_locked_store_stop_nobody_else() -> Outcome<()> {
     let running = Running::start_in(folder, &tables, |env| env).await?;
     let peer = Peer::new();
     peer.send(&format!("127.0.0.1:{a}"), "T", "served").await?;
-    let (status, line) = ready_line(&running, "b").await?;
-    assert_eq!(status, 503);
-    assert!(
-        line.contains(" failed: ") && line.contains(&(b - 2).to_string()) && line.contains("next start in"),
-        "{line}"
-    );
-    let (_, line) = ready_line(&running, "c").await?;
-    assert!(line.contains(" failed: ") && line.contains("lock"), "{line}");
+    // They are started again and again, so each may be starting just now.
+    until_unready(&running, "b", &[" failed: ", &(b - 2).to_string(), "next start in"]).await;
+    until_unready(&running, "c", &[" failed: ", "lock"]).await;
     assert_eq!(running.page("/livez").await?.0, 200);
     // Only brokers that serve are registered.
     assert_eq!(peer.route(&running.namesrv, "TBW102").await?.len(), 1);
@@ -64,7 +68,7 @@ async fn a_taken_port_and_a_locked_store_stop_nobody_else() -> Outcome<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failed_sync_ends_one_broker_which_comes_back() -> Outcome<()> {
     let (a, b) = (free_port(), free_port());
-    let sync = "flushDiskType = \"SYNC_FLUSH\"\n";
+    let sync = "flushDiskType = \"SYNC_FLUSH\"\nsyncFlushTimeout = 60000\n";
     let tables = broker_table("a", a) + sync + &broker_table("b", b) + sync;
     let folder = tempfile::tempdir()?;
     let faults = Arc::new(Faults::default());
@@ -85,11 +89,11 @@ async fn a_failed_sync_ends_one_broker_which_comes_back() -> Outcome<()> {
             .is_ok_and(|(status, line)| status == 503 && line.contains("injected by the test"))
     })
     .await;
-    peer.send(&b, "T", "the neighbour serves on").await?;
     until("it is unregistered", || async {
         peer.route(&running.namesrv, "TBW102").await.is_ok_and(|masters| masters.len() == 1)
     })
     .await;
+    peer.send(&b, "T", "the neighbour serves on").await?;
 
     faults.syncs_fail.store(false, Ordering::SeqCst);
     until_serving(&running, "a").await;
@@ -168,6 +172,7 @@ async fn a_long_recovery_is_shown_and_keeps_nobody_waiting() -> Outcome<()> {
     let running = Running::begin(folder, &tables, |env| Env { disk: Arc::new(disk), ..env }).await?;
     let peer = Peer::new();
     until_serving(&running, "b").await;
+    until("the other one hangs", || async { faults.waiting() > 0 }).await;
     let (status, line) = ready_line(&running, "a").await?;
     assert_eq!((status, line.as_str()), (503, "DefaultCluster_a_0 starting: loading queues and index"));
     assert_eq!(running.page("/livez").await?.0, 200);

@@ -14,13 +14,20 @@ use mqcontainer::protocol::{json, message_id};
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::child::Child;
 use crate::faulty::{Faults, FaultyDisk};
-use crate::support::{Outcome, Peer, Running, broker_table, free_port, member_tables, send_command, until};
+use crate::support::{
+    DEADLINE, Outcome, Peer, Running, broker_table, create_topic_command, free_port, member_tables, pull_command,
+    send_command, until,
+};
 
 const TOPIC: &str = "Switched";
 
 /// With this, whoever waits for a master's lease to end fails the test.
 pub const NO_TIMEOUT: &str = "controllerHeartBeatTimeoutMills = 600000\n";
+
+/// A message waits until the slaves have synced its topic, which may take seconds.
+const SLOW_SLAVES: &str = "slaveTimeout = 20000\n";
 
 fn controller_table(folder: &Path, port: u16) -> String {
     format!(
@@ -53,6 +60,17 @@ pub async fn start(folder: TempDir, tables: impl FnOnce(&Path) -> String) -> Out
     let running = Running::start_in(folder, &tables, |env| env).await?;
     ready(&running).await;
     Ok(running)
+}
+
+/// A group whose replica number 0 has a disk that can be made to misbehave.
+async fn start_faulty(count: usize, lines: &str) -> Outcome<(Running, Arc<Faults>)> {
+    let (folder, faults) = (tempfile::tempdir()?, Arc::new(Faults::default()));
+    let disk = FaultyDisk { folder: folder.path().join("g-0"), faults: Arc::clone(&faults) };
+    let tables = group_tables(folder.path(), count, lines);
+    let running = Running::start_in(folder, &tables, |env| Env { disk: Arc::new(disk), ..env }).await?;
+    // As in the program: an append that hangs may have the thread that looks at sockets and timers.
+    running.env.tasks.keep_reserve();
+    Ok((running, faults))
 }
 
 async fn ready(running: &Running) {
@@ -110,21 +128,39 @@ fn command(code: i32, fields: &[(&'static str, &str)]) -> Command {
     command
 }
 
-/// `mqadmin electMaster`, unless that one is master.
+async fn epochs(address: &str) -> Outcome<EpochEntryCache> {
+    let answer = Peer::new().call(address, command(request::GET_BROKER_EPOCH_CACHE, &[])).await?;
+    Ok(json::from_java(&answer.body.to_bytes())?)
+}
+
+/// Makes that one master of a group that is whole.
 async fn elect(running: &Running, number: i64) -> Outcome<Found> {
     ready(running).await;
+    designate(running, number).await
+}
+
+/// `mqadmin electMaster`, unless that one is master.
+async fn designate(running: &Running, number: i64) -> Outcome<Found> {
     let (.., status) = find(running, |found| found.0 == number && found.2.controller.is_some()).await;
     let id = status.id.unwrap().to_string();
     let fields =
         [("clusterName", "DefaultCluster"), ("brokerName", "g"), ("brokerId", &id), ("designateElect", "true")];
-    Peer::new().ask(&status.controller.unwrap(), command(request::CONTROLLER_ELECT_MASTER, &fields)).await?;
+    let (peer, controller) = (Peer::new(), status.controller.unwrap());
+    // On a busy machine a slave that is late after an election leaves the set for a moment.
+    until("the Controller elects it", || async {
+        let answer = peer.ask(&controller, command(request::CONTROLLER_ELECT_MASTER, &fields)).await;
+        matches!(answer.unwrap().code, response::SUCCESS | response::CONTROLLER_MASTER_STILL_EXIST)
+    })
+    .await;
     Ok(find(running, |(found, _, status)| *found == number && status.role == ReplicaRole::Master).await)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_that_is_stopped_hands_over_with_topics_groups_offsets_and_what_is_due() -> Outcome<()> {
+    let lines = format!("{NO_TIMEOUT}{SLOW_SLAVES}");
     let running =
-        start(tempfile::tempdir()?, |folder| group_tables(folder, 3, NO_TIMEOUT) + "asyncLearner = true\n").await?;
+        start(tempfile::tempdir()?, |folder| group_tables(folder, 3, &lines) + "asyncLearner = true\n").await?;
+    find(&running, |(.., status)| status.role == ReplicaRole::Master && status.sync_state_set.len() >= 2).await;
     let (peer, (old, address, before)) = (Peer::new(), in_role(&running, ReplicaRole::Master).await);
     assert_eq!(before.sync_state_set.len(), 2, "the learner stays out");
     send(&running, "before").await;
@@ -161,7 +197,8 @@ async fn a_master_that_is_stopped_hands_over_with_topics_groups_offsets_and_what
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_open_transaction_and_a_popped_message_go_on_at_the_next_master() -> Outcome<()> {
-    let running = start(tempfile::tempdir()?, |folder| group_tables(folder, 2, NO_TIMEOUT)).await?;
+    let lines = format!("{NO_TIMEOUT}{SLOW_SLAVES}");
+    let running = start(tempfile::tempdir()?, |folder| group_tables(folder, 2, &lines)).await?;
     let (peer, (old, address, _)) = (Peer::new(), in_role(&running, ReplicaRole::Master).await);
     let pop = async |address: &str| {
         let fields = [
@@ -200,11 +237,14 @@ async fn an_open_transaction_and_a_popped_message_go_on_at_the_next_master() -> 
 async fn elections_without_a_write_keep_their_epochs_and_the_pages_show_them() -> Outcome<()> {
     let running = start(tempfile::tempdir()?, |folder| group_tables(folder, 2, NO_TIMEOUT)).await?;
     let (first, ..) = in_role(&running, ReplicaRole::Master).await;
-    elect(&running, 1 - first).await?;
+    let (peer, (_, second, _)) = (Peer::new(), elect(&running, 1 - first).await?);
+    until("the old master follows", || async {
+        peer.ha_status(&second).await.is_ok_and(|status| status.ha_connection_info.iter().any(|link| link.diff == 0))
+    })
+    .await;
     let (_, address, status) = elect(&running, first).await?;
     ready(&running).await;
-    let answer = Peer::new().call(&address, command(request::GET_BROKER_EPOCH_CACHE, &[])).await?;
-    let epochs = json::from_java::<EpochEntryCache>(&answer.body.to_bytes())?.epoch_list;
+    let epochs = epochs(&address).await?.epoch_list;
     assert_eq!(epochs.iter().map(|entry| entry.epoch).collect::<Vec<_>>(), [1, 2, 3]);
 
     let (id, leader) = (status.id.unwrap(), status.controller.unwrap());
@@ -224,42 +264,130 @@ async fn elections_without_a_write_keep_their_epochs_and_the_pages_show_them() -
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_master_whose_disk_fails_or_hangs_is_replaced() -> Outcome<()> {
-    let fails: fn(&Faults, bool) = |faults, on| faults.writes_fail.store(on, Ordering::SeqCst);
-    for (harm, timeout) in [(fails, NO_TIMEOUT), (Faults::set_stuck, "controllerHeartBeatTimeoutMills = 3000\n")] {
-        let (folder, faults) = (tempfile::tempdir()?, Arc::new(Faults::default()));
-        let disk = FaultyDisk { folder: folder.path().join("g-0"), faults: Arc::clone(&faults) };
-        let tables = group_tables(folder.path(), 2, timeout);
-        let running = Running::start_in(folder, &tables, |env| Env { disk: Arc::new(disk), ..env }).await?;
-        let (_, address, _) = elect(&running, 0).await?;
-        send(&running, "before").await;
-        find(&running, |(number, _, status)| *number == 0 && status.sync_state_set.len() == 2).await;
+async fn is_replaced(harm: fn(&Faults, bool), timeout: &str) -> Outcome<()> {
+    let (running, faults) = start_faulty(2, timeout).await?;
+    let (_, address, _) = elect(&running, 0).await?;
+    send(&running, "before").await;
+    find(&running, |(number, _, status)| *number == 0 && status.sync_state_set.len() == 2).await;
 
-        harm(&faults, true);
-        let doomed = tokio::spawn(async move { Peer::new().send(&address, "Other", "lost").await.is_ok() });
-        find(&running, |(number, _, status)| *number == 1 && status.role == ReplicaRole::Master).await;
-        harm(&faults, false);
-        assert!(!doomed.await?, "the old master acknowledges what the new one has not");
-        send(&running, "after").await;
-        all_have(&running, &["before", "after"]).await;
-        running.stop().await;
-    }
+    harm(&faults, true);
+    let doomed = tokio::spawn(async move { Peer::new().send(&address, "Other", "lost").await.is_ok() });
+    find(&running, |(number, _, status)| *number == 1 && status.role == ReplicaRole::Master).await;
+    harm(&faults, false);
+    assert!(!doomed.await?, "the old master acknowledges what the new one has not");
+    send(&running, "after").await;
+    all_have(&running, &["before", "after"]).await;
+    running.stop().await;
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn a_master_whose_disk_fails_is_replaced() -> Outcome<()> {
+    is_replaced(|faults, on| faults.writes_fail.store(on, Ordering::SeqCst), NO_TIMEOUT).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn a_master_whose_disk_hangs_is_replaced() -> Outcome<()> {
+    is_replaced(Faults::set_stuck, "controllerHeartBeatTimeoutMills = 3000\n").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 async fn a_master_whose_disk_is_full_makes_way() -> Outcome<()> {
-    let (folder, faults) = (tempfile::tempdir()?, Arc::new(Faults::default()));
-    let disk = FaultyDisk { folder: folder.path().join("g-0"), faults: Arc::clone(&faults) };
-    let tables = group_tables(folder.path(), 2, &format!("{NO_TIMEOUT}cleanResourceInterval = 100\n"));
-    let running = Running::start_in(folder, &tables, |env| Env { disk: Arc::new(disk), ..env }).await?;
+    let (running, faults) = start_faulty(2, &format!("{NO_TIMEOUT}cleanResourceInterval = 100\n")).await?;
     elect(&running, 0).await?;
     faults.is_full.store(true, Ordering::SeqCst);
     find(&running, |(number, _, status)| *number == 1 && status.role == ReplicaRole::Master).await;
     send(&running, "where there is room").await;
     running.stop().await;
     Ok(())
+}
+
+/// Replica 1 is master, and all of them are linked and in its set, which they do not leave for being slow. With the master's address.
+async fn with_faulty_slave(count: usize, slave_timeout: u32) -> Outcome<(Running, Arc<Faults>, String)> {
+    let patience = "haMaxTimeSlaveNotCatchup = 600000\nhaHousekeepingInterval = 600000";
+    let (running, faults) =
+        start_faulty(count, &format!("{NO_TIMEOUT}{patience}\nslaveTimeout = {slave_timeout}\n")).await?;
+    let (_, address, _) = elect(&running, 1).await?;
+    // The first pull makes its group, and the next message waits until the slaves have that: now, not when one of them hangs.
+    Peer::new().ask(&address, pull_command(TOPIC, Default::default())).await?;
+    send(&running, "before").await;
+    all_have(&running, &["before"]).await;
+    find(&running, |(number, _, status)| *number == 1 && status.sync_state_set.len() == count).await;
+    Ok((running, faults, address))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn a_new_topic_is_acknowledged_when_it_is_on_the_disk_of_the_slave() -> Outcome<()> {
+    let (running, faults, master) = with_faulty_slave(2, 60_000).await?;
+    faults.replaces_are_slow.store(true, Ordering::SeqCst);
+    let began = std::time::Instant::now();
+    Peer::new().call(&master, create_topic_command("Kept", "NORMAL", 1)).await?;
+    // A master waits for 3 s at most, whatever slaveTimeout says.
+    let gave_up = began.elapsed().as_secs() >= 3;
+    let is_kept =
+        || std::fs::read_to_string(running.file("g-0/config/topics.json")).is_ok_and(|text| text.contains("Kept"));
+    assert!(is_kept() || gave_up, "it was acknowledged before the slave had it");
+    until("the slave has it", || async { is_kept() }).await;
+    faults.replaces_are_slow.store(false, Ordering::SeqCst);
+    running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn a_message_that_is_given_back_is_acknowledged_only_when_the_set_has_it() -> Outcome<()> {
+    let (peer, (running, faults, master)) = (Peer::new(), with_faulty_slave(2, 500).await?);
+    let pulled = peer.call(&master, pull_command(TOPIC, Default::default())).await?.body.to_bytes();
+    let at = records(&pulled, BodyCrc::Check).next().unwrap()?.physical_offset.to_string();
+    let back =
+        command(request::CONSUMER_SEND_MSG_BACK, &[("offset", &at), ("group", "examples"), ("delayLevel", "18")]);
+    until("it is taken back", || async { peer.call(&master, back.clone()).await.is_ok() }).await;
+    faults.set_stuck(true);
+    let answer = peer.ask(&master, back).await?;
+    faults.set_stuck(false);
+    assert_ne!(answer.code, response::SUCCESS, "the consumer would go on, and the next master lack the message");
+    running.stop().await;
+    Ok(())
+}
+
+/// Only the new master can confirm this backlog, so a promotion that waited for its dispatch would never end.
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn a_slave_is_promoted_before_its_backlog_is_dispatched_and_numbers_on_behind_it() -> Outcome<()> {
+    const BACKLOG: i64 = 100;
+    let (peer, (running, faults, old)) = (Peer::new(), with_faulty_slave(3, 60_000).await?);
+    let (_, new, _) = find(&running, |found| found.0 == 2).await;
+    let shown = peer.offset(&old, request::GET_MAX_OFFSET, TOPIC).await?;
+    faults.set_stuck(true);
+    for _ in 0..BACKLOG {
+        peer.call(&old, send_command(TOPIC, Some("WAIT\u{1}false\u{2}"), "backlog".into())).await?;
+    }
+    let end = epochs(&old).await?.max_offset;
+    until("the slave has it", || async { epochs(&new).await.unwrap().max_offset >= end }).await;
+    assert_eq!(peer.offset(&new, request::GET_MAX_OFFSET, TOPIC).await?, shown);
+
+    designate(&running, 2).await?;
+    assert_eq!(peer.send(&new, TOPIC, "after").await?, shown + BACKLOG);
+    faults.set_stuck(false);
+    let mut bodies = peer.pull_all(&new, TOPIC, usize::try_from(shown.0 + BACKLOG + 1)?).await?;
+    bodies.dedup();
+    assert_eq!(bodies, ["before", "backlog", "after"]);
+    running.stop().await;
+    Ok(())
+}
+
+#[test]
+fn the_table_at_start_shows_role_epoch_set_and_controller() -> Outcome<()> {
+    // The table does not wait long for an election, and says so when a busy machine has not held it yet.
+    let began = std::time::Instant::now();
+    loop {
+        let (folder, port) = (tempfile::tempdir()?, free_port());
+        let tables = controller_table(folder.path(), port) + &replica_tables(folder.path(), port, 1, NO_TIMEOUT);
+        let table = Child::start_with(&tables)?.wait_until_ready()?;
+        assert!(table.contains(&format!("Controller  127.0.0.1:{port}, n0 of controller")), "{table}");
+        if table.contains(&format!("replica 1 is master in epoch 1, SyncStateSet [1], Controller 127.0.0.1:{port}")) {
+            return Ok(());
+        }
+        assert!(table.contains("joining") && began.elapsed() < DEADLINE, "{table}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

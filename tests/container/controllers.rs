@@ -1,13 +1,20 @@
 //! Controllers in containers: their files, their ports, their pages.
 
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use mqcontainer::config::{Config, summary};
-use mqcontainer::container::outside;
+use mqcontainer::container::{environment, outside};
+use mqcontainer::controller;
+use mqcontainer::dispatch::{Dispatch, Opened};
+use mqcontainer::env::{Clock, Env, SystemClock};
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::headers::controller::ApplyBrokerIdRequest;
 use mqcontainer::protocol::ids::BrokerId;
+use mqcontainer::remoting::{Limits, Transport};
 use tempfile::TempDir;
 
 use crate::support::{Outcome, Peer, Running, free_port, until};
@@ -80,6 +87,8 @@ async fn a_port_that_refuses_means_death_only_if_it_has_accepted() -> Outcome<()
     let [controller, mapped, killed] = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
     let running = start(TempDir::new()?, std::slice::from_ref(&controller), 0).await?;
     shows(&running, "/readyz", 200, "leads").await;
+    // One that was just elected may still refuse.
+    apply(std::slice::from_ref(&controller), "first").await;
     let (peer, port) = (Peer::new(), tokio::net::TcpListener::bind(&killed).await?);
     for (name, address) in [("mapped", &mapped), ("killed", &killed)] {
         for code in [request::CONTROLLER_APPLY_BROKER_ID, request::BROKER_HEARTBEAT] {
@@ -107,6 +116,80 @@ async fn a_port_that_refuses_means_death_only_if_it_has_accepted() -> Outcome<()
     Ok(())
 }
 
+/// Panics once when it is told to.
+struct FaultyClock(SystemClock, Arc<AtomicBool>);
+
+impl Clock for FaultyClock {
+    fn now_millis(&self) -> i64 {
+        self.0.now_millis()
+    }
+
+    fn monotonic(&self) -> Duration {
+        assert!(!self.1.swap(false, Ordering::SeqCst), "injected panic");
+        self.0.monotonic()
+    }
+}
+
+/// The Controller of this file without a container, so that nobody else reads its clock.
+async fn start_bare(conf: &Path, panics: &Arc<AtomicBool>) -> Outcome<(controller::Handle, Opened)> {
+    let (config, _) = Config::load(conf, &std::fs::read(conf)?, &outside())?;
+    let clock = Arc::new(FaultyClock(SystemClock::new(), Arc::clone(panics)));
+    let (env, transport) = (Env { clock, ..environment(&config.container)? }, Transport::new(Limits::default()));
+    let config = config.controller.ok_or("no Controller")?;
+    let handle = controller::start(&config, &env, &transport).await?;
+    let (address, service) = (config.address_of(0).parse()?, Arc::new(handle.clone()));
+    Ok((handle, Dispatch::new(&transport, &env.tasks).open(&"controller".into(), address, None, service)?))
+}
+
+/// A `controller.conf` that is its own `configStorePath`; the Controller's address.
+fn write_conf(conf: &Path) -> Outcome<[String; 1]> {
+    let (address, path) = (format!("127.0.0.1:{}", free_port()), conf.display());
+    let text =
+        format!("# mine\ncontrollerDLegerPeers=n0-{address}\ncontrollerStorePath={path}.d\nconfigStorePath={path}\n");
+    std::fs::write(conf, text)?;
+    Ok([address])
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_controller_that_panics_starts_again_with_what_it_has_answered() -> Outcome<()> {
+    let (folder, panics) = (TempDir::new()?, Arc::default());
+    let conf = folder.path().join("controller.conf");
+    let address = write_conf(&conf)?;
+    let (handle, _port) = start_bare(&conf, &panics).await?;
+    apply(&address, "a").await;
+    let term = handle.status().raft.term;
+    panics.store(true, Ordering::SeqCst);
+    until("it has panicked", || async { !panics.load(Ordering::SeqCst) }).await;
+    apply(&address, "b").await;
+    let status = handle.status();
+    assert!(handle.is_running() && status.raft.term > term, "{status:?}");
+    assert_eq!(status.groups.iter().map(|group| &group.name).collect::<Vec<_>>(), ["a", "b"]);
+    handle.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_changed_key_is_written_to_config_store_path() -> Outcome<()> {
+    let folder = TempDir::new()?;
+    let conf = folder.path().join("controller.conf");
+    let ([address], before) = (write_conf(&conf)?, std::fs::read_to_string(&conf)?);
+    let (handle, _port) = start_bare(&conf, &Arc::default()).await?;
+    let update = async |line: &str| {
+        let (code, body) = (request::UPDATE_CONTROLLER_CONFIG, line.as_bytes().to_vec().into());
+        Peer::new().call(&address, Command { code, body, ..Command::default() }).await
+    };
+    update("scanNotActiveBrokerInterval=700").await?;
+    update("scanNotActiveBrokerInterval=800").await?;
+    assert_eq!(std::fs::read_to_string(&conf)?, before + "scanNotActiveBrokerInterval=800\n");
+
+    std::fs::remove_file(&conf)?;
+    std::fs::create_dir(&conf)?;
+    let refusal = update("scanNotActiveBrokerInterval=900").await.unwrap_err().to_string();
+    assert!(refusal.contains("configStorePath cannot be written"), "{refusal}");
+    handle.stop().await;
+    Ok(())
+}
+
 #[test]
 fn javas_files_are_taken_as_they_are() {
     let check = |text: &str, expected: &str| {
@@ -125,6 +208,7 @@ fn javas_files_are_taken_as_they_are() {
     check(&format!("{second}enableControllerInNamesrv = false"), "namesrv     0.0.0.0:9876\nregisters");
     check("controllerType=jRaft\njRaftServerId=localhost:9882", "controller  0.0.0.0:9772, n2 of jRaft-Controller");
     check(&format!("{inside}listenPort = 9868"), "x.conf:2: port 9868");
+    check(&format!("{second}configStorePath = c.toml"), "x.conf:4: configStorePath is written as properties");
     check(three, "x.conf:1: controllerDLegerSelfId is missing");
     check(&format!("{three}controllerDLegerSelfId = n7"), "x.conf:3: controllerDLegerSelfId = n7 is not among");
     check("controllerDLegerPeers = n0-a:1;n0-b:1", "x.conf:1: controllerDLegerPeers has the number 0");

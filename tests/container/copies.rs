@@ -275,20 +275,21 @@ async fn a_master_that_stopped_in_order_takes_over_what_its_slave_has_done() -> 
         pair.peer.send(&master, "T", &number.to_string()).await?;
     }
     commit(&pair.peer, &master, "T", "g", 1).await?;
-    let has = async |peer: &Peer, broker: &str, offset| {
-        until("the offset is there", || async {
-            offset_of(peer, broker, request::QUERY_CONSUMER_OFFSET, "T", "g").await.is_ok_and(|got| got == Some(offset))
-        })
-        .await;
+    let slave_has = async |peer: &Peer, offset| {
+        offset_of(peer, &slave, request::QUERY_CONSUMER_OFFSET, "T", "g").await.is_ok_and(|got| got == Some(offset))
     };
-    has(&pair.peer, &slave, 1).await;
+    until("the slave has the master's offset", || slave_has(&pair.peer, 1)).await;
     let own = format!("127.0.0.1:{}", pair.ports.1);
     let (both, rest) = pair.text.split_once("namesrvAddr = \"").ok_or("no NameServers")?;
     let (_, rest) = rest.split_once('"').ok_or("no NameServers")?;
     pair.text = format!("{both}namesrvAddr = \"{own}\"{rest}");
     pair.restart(async |pair, _| {
-        commit(&pair.peer, &slave, "T", "g", 4).await?;
-        has(&pair.peer, &slave, 4).await;
+        // The master's last table may still be on its way.
+        until("the slave has its own offset", || async {
+            commit(&pair.peer, &slave, "T", "g", 4).await.unwrap();
+            slave_has(&pair.peer, 4).await
+        })
+        .await;
         Ok(())
     })
     .await?;

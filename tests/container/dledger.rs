@@ -1,5 +1,6 @@
 //! A DLedger group in one container and spread over three: clients go on when a leader goes, and nothing that was acknowledged is lost.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -40,19 +41,20 @@ impl Producer<'_> {
     }
 
     /// All of it is there in order; a message that was sent twice because its answer was lost may be there twice.
-    async fn check(&self, leader: &str) -> Outcome<()> {
-        // Whoever was just elected is asked again, as by any client, until its term is open.
-        let gives = || async { self.peer.pull(leader, TOPIC, QueueOffset(0)).await.is_ok() };
-        until("the leader gives messages out", gives).await;
-        let mut found: Vec<String> = Vec::new();
-        while found.last() != self.acknowledged.last() {
-            let more = self.peer.pull(leader, TOPIC, QueueOffset(i64::try_from(found.len())?)).await?;
-            found.extend(more);
-        }
-        let mut once = found.clone();
+    async fn check(&self) {
+        // As by any client: the term of a new leader may not be open yet, and on a busy machine another one may follow it.
+        let found = RefCell::new(Vec::<String>::new());
+        until("the leader gives all messages out", || async {
+            let Some(leader) = self.leader().await else { return false };
+            let from = QueueOffset(i64::try_from(found.borrow().len()).unwrap());
+            let more = self.peer.pull(&leader, TOPIC, from).await.unwrap_or_default();
+            found.borrow_mut().extend(more);
+            found.borrow().last() == self.acknowledged.last()
+        })
+        .await;
+        let mut once = found.take();
         once.dedup();
         assert_eq!(once, self.acknowledged);
-        Ok(())
     }
 }
 
@@ -97,12 +99,12 @@ async fn one_container_hosts_a_group_beside_other_brokers_and_its_leader_is_remo
     let peer = Peer::new();
     let mut producer = Producer { peer: &peer, namesrv: &running.namesrv, acknowledged: Vec::new() };
     producer.send(20).await;
-    let leader = leader_of(&[&running], 3).await;
     let address = |id: i64| format!("127.0.0.1:{}", ports[usize::try_from(id).unwrap()]);
 
     // Java's ids: the leader is 0, the others have the number of their dLegerSelfId and one more.
     let route = || async { peer.route_data(&running.namesrv, TOPIC).await };
     until("all are registered", || async {
+        let leader = leader_of(&[&running], 3).await;
         let known = route().await.ok().and_then(|route| route.broker_datas.into_iter().next());
         known.is_some_and(|group| {
             let expected = (0..3).map(|id| (if id == leader { 0 } else { id + 1 }, address(id)));
@@ -117,6 +119,7 @@ async fn one_container_hosts_a_group_beside_other_brokers_and_its_leader_is_remo
     }
 
     // Nothing happens to the group but messages, and what operators see follows.
+    let leader = leader_of(&[&running], 3).await;
     let committed = async || standings(&running).await.ok()?.get(&leader)?["committed"].as_i64();
     let before = committed().await;
     producer.send(5).await;
@@ -130,7 +133,7 @@ async fn one_container_hosts_a_group_beside_other_brokers_and_its_leader_is_remo
         producer.send(20).await;
         let next = leader_of(&[&running], 2).await;
         assert_ne!(next, leader);
-        producer.check(&address(next)).await?;
+        producer.check().await;
         let conf = running.file("back.conf");
         let text = tables[usize::try_from(leader)?].replace("[[broker]]", "").replace('"', "");
         std::fs::write(&conf, format!("brokerIP1 = 127.0.0.1\nmappedFileSizeCommitLog = 16777216\n{text}"))?;
@@ -175,6 +178,11 @@ async fn a_group_in_three_containers_goes_on_when_the_container_of_its_leader_st
     producer.send(20).await;
     for _ in 0..2 {
         let all: Vec<&Running> = containers.iter().flatten().collect();
+        // The vote of a new member that has not copied the log yet counts only with everybody's.
+        for one in &all {
+            until("it has the log", || async { one.page("/readyz").await.is_ok_and(|(status, _)| status == 200) })
+                .await;
+        }
         let leader = usize::try_from(leader_of(&all, 3).await)?;
         until("one stream to each of the others", || async {
             let metrics = all[0].page("/metrics").await;
@@ -184,8 +192,8 @@ async fn a_group_in_three_containers_goes_on_when_the_container_of_its_leader_st
         let folder = containers[leader].take().ok_or("it is there")?.stop().await;
         producer.send(20).await;
         let others: Vec<&Running> = containers.iter().flatten().collect();
-        let next = usize::try_from(leader_of(&others, 2).await)?;
-        producer.check(&format!("127.0.0.1:{}", brokers[next])).await?;
+        leader_of(&others, 2).await;
+        producer.check().await;
         containers[leader] = Some(Running::from_text(folder, &texts[leader], own[leader], |env| env).await?);
         producer.send(5).await;
     }
@@ -201,7 +209,6 @@ async fn a_group_in_three_containers_goes_on_when_the_container_of_its_leader_st
 async fn a_group_that_lost_all_its_stores_goes_on_with_the_copy_of_one() -> Outcome<()> {
     let (folder, ports) = (tempfile::tempdir()?, [free_port(), free_port(), free_port()]);
     let tables = member_tables("g", &ports, folder.path()).concat();
-    let address = |id: i64| format!("127.0.0.1:{}", ports[usize::try_from(id).unwrap()]);
     let running = Running::start_in(folder, &tables, |env| env).await?;
     let peer = Peer::new();
     let mut producer = Producer { peer: &peer, namesrv: &running.namesrv, acknowledged: Vec::new() };
@@ -220,11 +227,11 @@ async fn a_group_that_lost_all_its_stores_goes_on_with_the_copy_of_one() -> Outc
     }
 
     let running = Running::start_in(folder, &tables, |env| env).await?;
-    let leader = leader_of(&[&running], 3).await;
+    leader_of(&[&running], 3).await;
     let mut producer = Producer { peer: &peer, namesrv: &running.namesrv, acknowledged };
-    producer.check(&address(leader)).await?;
+    producer.check().await;
     producer.send(1).await;
-    producer.check(&address(leader)).await?;
+    producer.check().await;
     running.stop().await;
     Ok(())
 }

@@ -15,6 +15,8 @@ pub struct Faults {
     pub syncs_fail: AtomicBool,
     /// Files are not replaced.
     pub replaces_fail: AtomicBool,
+    /// Replacing a file takes a while.
+    pub replaces_are_slow: AtomicBool,
     /// Writes fail.
     pub writes_fail: AtomicBool,
     /// Writes panic.
@@ -97,6 +99,9 @@ impl Disk for FaultyDisk {
     fn replace(&self, path: &Path, content: &[u8], keep_previous: Option<&Path>) -> io::Result<()> {
         if path.starts_with(&self.folder) && self.faults.replaces_fail.load(Ordering::SeqCst) {
             return Err(io::Error::other("injected by the test"));
+        }
+        if path.starts_with(&self.folder) && self.faults.replaces_are_slow.load(Ordering::SeqCst) {
+            std::thread::sleep(std::time::Duration::from_millis(300));
         }
         SystemDisk.replace(path, content, keep_previous)
     }

@@ -21,10 +21,10 @@ use crate::support::{Outcome, Peer, Running, broker_table, configuration, free_p
 /// Containers, and groups.
 pub const SIZE: usize = 3;
 
-/// As Java's integration tests set them, with shorter times.
+/// As Java's integration tests set them, with shorter times, and a longer one for slaves that sync a table.
 const GROUP: &str = "brokerClusterName = \"DefaultCluster\"\ntotalReplicas = 3\ninSyncReplicas = 2\nminInSyncReplicas = 1\n\
     enableSlaveActingMaster = true\ncompatibleWithOldNameSrv = false\nslaveReadEnable = true\nlockInStrictMode = true\n\
-    brokerHeartbeatInterval = 200\nbrokerNotActiveTimeoutMillis = 5000\nsyncBrokerMemberGroupPeriod = 100\n";
+    brokerHeartbeatInterval = 200\nbrokerNotActiveTimeoutMillis = 5000\nsyncBrokerMemberGroupPeriod = 100\nslaveTimeout = 20000\n";
 
 /// How the brokers of a fleet differ from the usual.
 #[derive(Clone, Copy)]

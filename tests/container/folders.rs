@@ -279,3 +279,12 @@ async fn what_belongs_to_the_file_system_stays_where_it_is() -> Outcome<()> {
     running.stop().await;
     Ok(())
 }
+
+#[test]
+fn a_check_reads_the_certificate_of_the_proxy() -> Outcome<()> {
+    let folder = tempfile::tempdir()?;
+    let table = format!("[proxy]\ntlsTestModeEnable = false\ntlsCertPath = {:?}\n", folder.path().join("absent.crt"));
+    let (is_content, said) = checked(folder.path(), &table)?;
+    assert!(!is_content && said.contains("absent.crt: No such file"), "{said}");
+    Ok(())
+}

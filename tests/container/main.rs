@@ -23,6 +23,7 @@ mod group;
 mod metrics;
 mod operators;
 mod pages;
+mod pops;
 mod proxy;
 mod proxy_ports;
 mod quiet;

@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 
 use crate::faulty::{Faults, FaultyDisk};
 use crate::slaves::{slave_table, until_equal};
-use crate::support::{Outcome, Peer, Running, broker_table, free_port, member_tables, until};
+use crate::support::{Outcome, Peer, Running, broker_table, free_port, member_tables, send_command, until};
 
 /// The values of a series on a page, of whoever has these labels.
 fn values(page: &str, name: &str, labels: &str) -> Vec<f64> {
@@ -28,7 +28,7 @@ async fn shown(running: &Running, name: &str, labels: &str) -> Vec<f64> {
     running.page("/metrics").await.map(|(_, page)| values(&page, name, labels)).unwrap_or_default()
 }
 
-async fn until_shown(running: &Running, name: &str, labels: &str, expected: &[f64]) {
+pub async fn until_shown(running: &Running, name: &str, labels: &str, expected: &[f64]) {
     until(&format!("{name} of {labels}: {expected:?}"), || async { shown(running, name, labels).await == expected })
         .await;
 }
@@ -224,7 +224,32 @@ async fn the_page_is_what_a_prometheus_asks_for() -> Outcome<()> {
     for (peer, version) in peers.iter().zip([99_999, 123_456]) {
         peer.call(&broker, heartbeat("c", version)).await?;
     }
-    assert_eq!(shown(&running, "rocketmq_consumer_connections", "version=\"higher_version\"").await, [2.0]);
+    until_shown(&running, "rocketmq_consumer_connections", "version=\"higher_version\"", &[2.0]).await;
+    running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn timers_are_counted() -> Outcome<()> {
+    let (port, peer) = (free_port(), Peer::new());
+    let (running, broker) = (Running::start(&broker_table("a", port)).await?, format!("127.0.0.1:{port}"));
+    for seconds in [1, 3_000, 3_000] {
+        peer.call(&broker, send_command("T", Some(&format!("TIMER_DELAY_SEC\u{1}{seconds}")), "m".into())).await?;
+    }
+    for (name, labels, value) in [
+        ("rocketmq_timer_enqueue_total", "topic=\"T\"", 3.0),
+        ("rocketmq_timer_dequeue_total", "topic=\"T\"", 1.0),
+        ("rocketmq_timing_messages", "topic=\"T\"", 2.0),
+        ("rocketmq_timer_enqueue_lag", "", 0.0),
+        ("rocketmq_timer_dequeue_lag", "", 2.0),
+        ("rocketmq_timer_enqueue_latency_milliseconds", "", 0.0),
+        ("rocketmq_timer_dequeue_latency_milliseconds", "", 0.0),
+        ("rocketmq_timer_message_snapshot", "timer_bound_s=\"3600\"", 2.0),
+        ("rocketmq_delay_message_latency_seconds_bucket", "le=\"600", 1.0),
+        ("rocketmq_delay_message_latency_seconds_count", "topic=\"T\"", 3.0),
+    ] {
+        until_shown(&running, name, labels, &[value]).await;
+    }
     running.stop().await;
     Ok(())
 }

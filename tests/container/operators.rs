@@ -7,7 +7,8 @@ use std::process::Command;
 use tempfile::TempDir;
 
 use crate::application::Application;
-use crate::support::{Outcome, Peer, Running, broker_table, configuration, free_port, java_conf, until};
+use crate::child::Child;
+use crate::support::{Outcome, Peer, Running, broker_table, configuration, free_port, java_conf, member_tables, until};
 
 /// A container whose file an operator edits. It registers at a NameServer elsewhere.
 struct Host {
@@ -123,5 +124,18 @@ async fn a_master_and_its_slave_change_places_in_their_files() -> Outcome<()> {
     follows.stop().await;
     leads.stop().await;
     names.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_is_stopped_does_not_warn_of_it() -> Outcome<()> {
+    let (folder, port, peer) = (tempfile::tempdir()?, free_port(), Peer::new());
+    let (log, leader) = (folder.path().join("log"), format!("127.0.0.1:{port}"));
+    let member = member_tables("d", &[port], folder.path()).concat();
+    let child = Child::start_with(&format!("{member}[container.log]\nfile = {log:?}\n"))?;
+    until("it leads", || async { peer.send(&leader, "T", "m").await.is_ok() }).await;
+    assert!(child.stop()?.success());
+    let warnings = fs::read_to_string(log)?;
+    assert!(!warnings.contains("leads no more"), "{warnings}");
     Ok(())
 }

@@ -13,7 +13,8 @@ use tokio::net::TcpStream;
 
 use crate::support::tls::Issued;
 use crate::support::{
-    DEADLINE, Outcome, Peer, Running, broker_table, create_topic_command, free_port, pull_command, send_command, until,
+    DEADLINE, Outcome, PATIENT, Peer, Running, broker_table, create_topic_command, free_port, pull_command,
+    send_command, until,
 };
 
 /// Brokers `a` and `b`, which both have the topic `wide`; `narrow` is on `b`.
@@ -28,7 +29,7 @@ struct Proxied {
 impl Proxied {
     async fn start(keys: &str) -> Outcome<Proxied> {
         let ports @ [a, b, grpc, remoting] = [(); 4].map(|()| free_port());
-        let brokers = broker_table("a", a) + &broker_table("b", b);
+        let brokers = broker_table("a", a) + PATIENT + &broker_table("b", b) + PATIENT;
         let text = format!("{brokers}[proxy]\ngrpcServerPort = {grpc}\nremotingListenPort = {remoting}\n{keys}");
         let (running, peer) = (Running::start(&text).await?, Peer::new());
         let [a, b, grpc, remoting] = ports.map(|port| format!("127.0.0.1:{port}"));

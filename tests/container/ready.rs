@@ -1,5 +1,6 @@
 //! "Ready" means that the next broker may be stopped: a copy is ready when it has what there is to copy.
 
+use std::cell::Cell;
 use std::path::Path;
 
 use serde_json::Value;
@@ -10,11 +11,20 @@ use crate::support::{Outcome, Peer, Running, broker_table, free_port, member_tab
 const SLOWLY: &str = "haFlowControlEnable = true\nmaxHaTransferByteInSecond = 65536\n";
 const MESSAGES: usize = 64;
 
-async fn fill(peer: &Peer, broker: &str) -> Outcome<()> {
+/// Sends to the first master that the NameServer names, as a group may elect another one meanwhile. Returns who took the last message.
+async fn fill(peer: &Peer, namesrv: &str) -> String {
+    let last = Cell::new(String::new());
     for number in 0..MESSAGES {
-        peer.send(broker, "T", &format!("{number} {}", "x".repeat(4_000))).await?;
+        let body = format!("{number} {}", "x".repeat(4_000));
+        until("a master takes the message", || async {
+            let masters = peer.route(namesrv, "TBW102").await.unwrap_or_default();
+            let Some((_, master)) = masters.first() else { return false };
+            last.set(master.clone());
+            peer.send(master, "T", &body).await.is_ok()
+        })
+        .await;
     }
-    Ok(())
+    last.take()
 }
 
 /// Adds a broker of these keys and waits until its own page says that it is ready: at that moment it lacks nothing. Returns the page's line about it.
@@ -56,7 +66,7 @@ async fn a_slave_is_ready_when_it_has_what_its_master_has_and_when_that_is_away(
     let running = Running::start(&(broker_table("a", master) + SLOWLY + &broker_table("b", other))).await?;
     let peer = Peer::new();
     let address = format!("127.0.0.1:{master}");
-    fill(&peer, &address).await?;
+    assert_eq!(fill(&peer, &running.namesrv).await, address);
     let end = peer.ha_status(&address).await?.master_commit_log_max_offset;
     let table = slave(free_port(), running.folder.path());
     let line = is_ready_when_it_has_all(&running, "DefaultCluster_a_1", &table, end).await?;
@@ -86,8 +96,7 @@ async fn a_member_whose_disk_was_replaced_is_ready_when_it_has_what_its_group_ha
     until("the group is ready", || async { running.page("/readyz").await.is_ok_and(|(status, _)| status == 200) })
         .await;
     let peer = Peer::new();
-    let leader = peer.route(&running.namesrv, "TBW102").await?.remove(0).1;
-    fill(&peer, &leader).await?;
+    let leader = fill(&peer, &running.namesrv).await;
     let end = peer.ha_status(&leader).await?.master_commit_log_max_offset;
     let replaced = ports.iter().position(|port| !leader.ends_with(&format!(":{port}"))).ok_or("no follower")?;
     peer.remove_broker_id(&running.admin, "g", i64::try_from(replaced)?).await?;

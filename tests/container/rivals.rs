@@ -32,11 +32,23 @@ async fn with_clock(folder: TempDir, port: u16, namesrv: &str, clock: Arc<dyn Cl
 }
 
 /// Another folder with the store that a container has now.
-fn copied(folder: &Path) -> Outcome<TempDir> {
+async fn copied(folder: &Path) -> Outcome<TempDir> {
     let copy = tempfile::tempdir()?;
     let [from, to] = [folder, copy.path()].map(|folder| folder.join("a"));
-    assert!(Command::new("cp").arg("-a").args([from, to]).status()?.success());
+    // A broker that runs may rename a file which `cp` has just listed.
+    until("the store is copied", || async {
+        let _absent = std::fs::remove_dir_all(&to);
+        Command::new("cp").arg("-a").args([&from, &to]).status().unwrap().success()
+    })
+    .await;
     Ok(copy)
+}
+
+/// Should two with equal logs have been running for as many seconds, the lower address counts.
+fn rising_ports() -> [u16; 2] {
+    let mut ports = [free_port(), free_port()];
+    ports.sort_by_key(u16::to_string);
+    ports
 }
 
 async fn ready(running: &Running) -> (u16, String) {
@@ -51,12 +63,12 @@ async fn is_at(peer: &Peer, namesrv: &str, address: &str) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_old_copy_stays_out_while_the_master_lives_and_a_master_that_moved_does_not() -> Outcome<()> {
     let (peer, names) = (Peer::new(), Running::start("").await?);
-    let (first, second) = (free_port(), free_port());
+    let [first, second] = rising_ports();
     let [at_first, at_second] = [first, second].map(|port| format!("127.0.0.1:{port}"));
     let moved = with_master(first, &names.namesrv).await?;
     peer.send(&at_first, "T", "acknowledged").await?;
 
-    let old = with_master_in(copied(moved.folder.path())?, second, &names.namesrv).await?;
+    let old = with_master_in(copied(moved.folder.path()).await?, second, &names.namesrv).await?;
     let (status, page) = ready(&old).await;
     assert!(status == 503 && page.contains("a_0 failed") && page.contains(&at_first), "{page}");
     assert!(page.contains("take it out of its container's file"), "{page}");
@@ -79,10 +91,7 @@ async fn an_old_copy_stays_out_while_the_master_lives_and_a_master_that_moved_do
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_old_copy_beside_a_name_server_that_has_just_started_gives_the_name_back() -> Outcome<()> {
     let (peer, names) = (Peer::new(), Running::start("").await?);
-    // Should both have been running for as many seconds, the lower address counts.
-    let mut ports = [free_port(), free_port()].map(|port| (port.to_string(), port));
-    ports.sort();
-    let [(_, first), (_, second)] = ports;
+    let [first, second] = rising_ports();
     let at_first = format!("127.0.0.1:{first}");
     let moved = with_master(first, &names.namesrv).await?;
 
@@ -111,7 +120,7 @@ async fn an_old_copy_that_is_there_first_gives_way_to_the_master_that_moved() ->
     let before = with_master(first, &names.namesrv).await?;
     peer.send(&at_first, "T", "before").await?;
     let before = before.stop().await;
-    let moved = with_master_in(copied(before.path())?, second, &names.namesrv).await?;
+    let moved = with_master_in(copied(before.path()).await?, second, &names.namesrv).await?;
     peer.send(&at_second, "T", "since").await?;
 
     // Both hosts are without power, and the one with the old copy is faster.
@@ -142,7 +151,7 @@ async fn a_master_that_has_served_for_hours_is_served_on_and_no_older_copy_takes
     let clock = Arc::new(Hasty::default());
     let master = with_clock(tempfile::tempdir()?, first, &names.namesrv, Arc::clone(&clock) as Arc<dyn Clock>).await?;
     peer.send(&at_first, "T", "before").await?;
-    let copy = copied(master.folder.path())?;
+    let copy = copied(master.folder.path()).await?;
     peer.send(&at_first, "T", "since").await?;
     clock.pass(Duration::from_hours(2));
 
@@ -161,7 +170,7 @@ async fn a_master_that_has_served_for_hours_is_served_on_and_no_older_copy_takes
     let folder = master.stop().await;
     assert!(stays_out());
     older.stop().await;
-    let moved = with_master_in(copied(folder.path())?, second, &names.namesrv).await?;
+    let moved = with_master_in(copied(folder.path()).await?, second, &names.namesrv).await?;
     assert!(is_at(&peer, &names.namesrv, &at_second).await);
     assert_eq!(peer.pull_all(&at_second, "T", 2).await?, ["before", "since"]);
     moved.stop().await;

@@ -15,7 +15,8 @@ use mqcontainer::remoting::{Client, Connection, Limits, Request, Service, Transp
 
 use crate::controlled::{NO_TIMEOUT, group_tables, in_role, start};
 use crate::fleet::{Fleet, SIZE, Settings, offset_of};
-use crate::support::{DEADLINE, Outcome, Peer, send_command, until};
+use crate::metrics::until_shown;
+use crate::support::{DEADLINE, Outcome, Peer, Running, broker_table, free_port, send_command, until};
 
 const OFTEN: &str = "transactionTimeOut = 0\ntransactionCheckInterval = 200\ntransactionCheckMax = 100000\n";
 
@@ -91,7 +92,8 @@ async fn until_passed(peer: &Peer, broker: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_promoted_slave_asks_about_what_is_open() -> Outcome<()> {
-    let lines = format!("{NO_TIMEOUT}{OFTEN}flushDiskType = \"SYNC_FLUSH\"\n");
+    let slow_syncs = "syncFlushTimeout = 60000\nslaveTimeout = 60000\n";
+    let lines = format!("{NO_TIMEOUT}{OFTEN}{slow_syncs}flushDiskType = \"SYNC_FLUSH\"\n");
     let running = start(tempfile::tempdir()?, |folder| group_tables(folder, 2, &lines)).await?;
     let (peer, (old, master, _)) = (Peer::new(), in_role(&running, ReplicaRole::Master).await);
     let late = leave_one_open(&peer, &master).await?;
@@ -118,6 +120,9 @@ async fn what_an_acting_slave_has_handed_over_its_master_leaves_alone() -> Outco
         (Peer::new(), [(0, 0), (0, 1), (1, 0)].map(|(group, id)| fleet.broker(group, id)));
     let late = leave_one_open(&peer, &master).await?;
     peer.pull_all(&slave, "T", 1).await?;
+    for command in [late.clone(), Command { code: request::RECALL_MESSAGE, ..Command::default() }] {
+        assert_eq!(peer.ask(&slave, command).await?.code, response::SLAVE_NOT_AVAILABLE);
+    }
     fleet.take_away(0).await?;
     fleet.until_members(1, 2).await;
     for broker in [&beside, &slave] {
@@ -131,4 +136,32 @@ async fn what_an_acting_slave_has_handed_over_its_master_leaves_alone() -> Outco
     assert_eq!(Peer::new().ask(&master, late).await?.code, response::ILLEGAL_OPERATION);
     assert_eq!([bodies(&Peer::new(), &master).await, bodies(&peer, &beside).await], ["done", "open"]);
     fleet.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_end_of_a_transaction_is_counted() -> Outcome<()> {
+    let (port, peer) = (free_port(), Peer::new());
+    let table = broker_table("a", port)
+        + "transactionTimeOut = 0\ntransactionCheckMax = 1\ntransactionCheckInterval = 600000\n";
+    let (running, broker) = (Running::start(&table).await?, format!("127.0.0.1:{port}"));
+    let mut rollback = leave_one_open(&peer, &broker).await?;
+    rollback.ext.set("commitOrRollback", "12");
+    peer.call(&broker, rollback).await?;
+    for _ in 0..2 {
+        leave_one_open(&peer, &broker).await?;
+    }
+    until_shown(&running, "rocketmq_half_messages", "topic=\"T\"", &[2.0]).await;
+    let body = b"transactionCheckInterval=200".to_vec().into();
+    peer.call(&broker, Command { code: request::UPDATE_BROKER_CONFIG, body, ..Command::default() }).await?;
+    for (name, value) in [
+        ("mqcontainer_transactions_given_up_total", 2.0),
+        ("rocketmq_half_messages", 0.0),
+        ("rocketmq_commit_messages_total", 3.0),
+        ("rocketmq_rollback_messages_total", 1.0),
+        ("rocketmq_finish_message_latency_milliseconds_count", 3.0),
+    ] {
+        until_shown(&running, name, "topic=\"T\"", &[value]).await;
+    }
+    running.stop().await;
+    Ok(())
 }

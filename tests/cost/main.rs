@@ -11,6 +11,7 @@
 mod parts;
 #[path = "../../examples/support/mod.rs"]
 mod support;
+mod turn;
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -20,7 +21,7 @@ use dhat::{HeapStats, Profiler};
 use mqcontainer::protocol::command::{Command, Serialization};
 use mqcontainer::protocol::frame;
 use mqcontainer::protocol::ids::QueueOffset;
-use support::{Outcome, Peer, Running, broker_table, free_port};
+use support::{Outcome, PATIENT, Peer, Running, broker_table, free_port};
 
 #[global_allocator]
 static ALLOCATOR: dhat::Alloc = dhat::Alloc;
@@ -199,8 +200,8 @@ async fn count(path: &Path, running: &Running, client: &mut Plain) -> Outcome<Co
 }
 
 // One test: whatever else ran in this process would be counted too.
-#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
-async fn no_path_costs_more_than_its_bound() -> Outcome<()> {
+#[test]
+fn no_path_costs_more_than_its_bound() -> Outcome<()> {
     let _profiler = Profiler::builder().testing().build();
     let mut dearer = Vec::new();
     for part in parts::measure() {
@@ -213,8 +214,17 @@ async fn no_path_costs_more_than_its_bound() -> Outcome<()> {
             ));
         }
     }
+    // Only now: threads that start allocate, which the parts would be charged with.
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(3).enable_all().build()?;
+    dearer.extend(runtime.block_on(dearer_paths())?);
+    assert!(dearer.is_empty(), "{}", dearer.join("\n"));
+    Ok(())
+}
+
+async fn dearer_paths() -> Outcome<Vec<String>> {
+    let mut dearer = Vec::new();
     let port = free_port();
-    let running = Running::start(&broker_table("a", port)).await?;
+    let running = Running::start(&(broker_table("a", port) + PATIENT)).await?;
     // As in the program.
     running.env.tasks.keep_reserve();
     Peer::new().send(&format!("127.0.0.1:{port}"), TOPIC, "creates the topic").await?;
@@ -240,6 +250,5 @@ async fn no_path_costs_more_than_its_bound() -> Outcome<()> {
         }
     }
     running.stop().await;
-    assert!(dearer.is_empty(), "{}", dearer.join("\n"));
-    Ok(())
+    Ok(dearer)
 }

@@ -26,7 +26,7 @@ pub struct Part {
 }
 
 /// What `work` allocates for each of its messages, after it was done often enough for tables to have their size.
-fn count(name: &'static str, most: (f64, f64), messages: usize, mut work: impl FnMut() -> Spent) -> Part {
+pub fn count(name: &'static str, most: (f64, f64), messages: usize, mut work: impl FnMut() -> Spent) -> Part {
     for _ in 0..WARM_UP {
         work();
     }
@@ -38,7 +38,7 @@ fn count(name: &'static str, most: (f64, f64), messages: usize, mut work: impl F
 /// Allocations and their bytes.
 type Spent = (u64, u64);
 
-fn spent<T>(work: impl FnOnce() -> T) -> (Spent, T) {
+pub fn spent<T>(work: impl FnOnce() -> T) -> (Spent, T) {
     let before = HeapStats::get();
     let result = work();
     let after = HeapStats::get();
@@ -47,9 +47,12 @@ fn spent<T>(work: impl FnOnce() -> T) -> (Spent, T) {
 
 pub fn measure() -> Vec<Part> {
     let folder = tempfile::tempdir().unwrap();
-    let mut parts = vec![read_a_send(), write_an_answer()];
+    let mut parts = vec![read_a_send()];
     parts.extend(store(&folder.path().join("one"), 1));
     parts.extend(store(&folder.path().join("many"), PULL));
+    parts.extend(super::turn::measure(folder.path()));
+    // Last, for it may allocate nothing: the thread that has started this test is at rest by now.
+    parts.push(write_an_answer());
     parts
 }
 

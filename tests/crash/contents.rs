@@ -1,9 +1,12 @@
 //! Whatever clients put into messages comes back as it was: from a master, its slave and a DLedger group, before and after kill -9.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use mqcontainer::protocol::headers::send::SendResponse;
 use mqcontainer::protocol::ids::QueueOffset;
 use mqcontainer::protocol::record::{BodyCrc, RecordView, records};
 
@@ -11,7 +14,8 @@ use crate::draws::Draws;
 use crate::load::create_topic;
 use crate::support::process::Process;
 use crate::support::{
-    Outcome, Peer, broker_table, configuration, free_port, member_tables, pull_command, send_command, until,
+    DEADLINE, Outcome, Peer, broker_table, configuration, free_port, get, member_tables, pull_command, send_command,
+    until,
 };
 
 /// Messages to each of the two.
@@ -21,6 +25,7 @@ const NAMES: [&str; 8] = ["__CRC32#", "KEYS", "TAGS", "UNIQ_KEY", "WAIT", "INNER
 const VALUES: [&str; 6] = ["", "1", "0000000000", "4294967295", "-1", "%LMQ%x,%LMQ%y"];
 
 /// What a producer sends.
+#[derive(Clone)]
 struct Sent {
     properties: String,
     body: Bytes,
@@ -67,6 +72,31 @@ fn text(draws: &mut Draws, low: usize, high: usize) -> String {
 fn name(draws: &mut Draws) -> String {
     const LETTERS: &[u8] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-%|";
     (0..draws.between(1, 127)).map(|_| char::from(LETTERS[draws.between(0, LETTERS.len() - 1)])).collect()
+}
+
+/// Sends to whoever takes it, and adds it to `sent` as often as it was stored. After a standstill of the machine a group has no leader for a
+/// moment, and the one it had may have stored what it refused.
+async fn send(peer: &Peer, brokers: &[String], topic: &str, message: Sent, sent: &mut Vec<Sent>) -> Outcome<()> {
+    let (began, mut refused) = (Instant::now(), 0);
+    loop {
+        let mut refusals = Vec::new();
+        for broker in brokers {
+            match peer.call(broker, send_command(topic, Some(&message.properties), message.body.clone())).await {
+                Ok(answer) => {
+                    let at = usize::try_from(SendResponse::decode(&answer.ext)?.queue_offset.0)?;
+                    let expected = sent.len()..=sent.len() + refused;
+                    assert!(expected.contains(&at), "{:?} is at {at}, not in {expected:?}", message.properties);
+                    sent.resize(at + 1, message);
+                    return Ok(());
+                }
+                Err(refusal) => refusals.push(refusal.to_string()),
+            }
+            refused += 1;
+        }
+        let may_elect = brokers.len() > 1 && began.elapsed() < DEADLINE;
+        assert!(may_elect, "{:?} is refused: {refusals:?}", message.properties);
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
 }
 
 /// The records of queue 0, as they lie in the log.
@@ -121,13 +151,19 @@ async fn what_clients_put_into_messages_comes_back_as_it_was() -> Outcome<()> {
         + &store("slave");
     let tables = pair + &member_tables("group", &ports[2..], folder.path()).concat();
     let file = folder.path().join("container.toml");
-    std::fs::write(&file, configuration(folder.path(), free_port(), free_port(), &tables))?;
-    let program = || {
+    let http = SocketAddr::from(([127, 0, 0, 1], free_port()));
+    let text = configuration(folder.path(), free_port(), free_port(), &tables);
+    std::fs::write(&file, text.replace("127.0.0.1:0", &http.to_string()))?;
+    let program = async || {
         let mut command = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
-        Process::start(command.args(["--log", "error", "-c"]).arg(&file).current_dir(folder.path()))
+        let (process, _table) =
+            Process::begin(command.args(["--log", "error", "-c"]).arg(&file).current_dir(folder.path()))?;
+        // The table waits only a few seconds for an election.
+        until("all brokers are ready", || async { matches!(get(http, "/readyz").await, Ok((200, _))) }).await;
+        Outcome::Ok(process)
     };
 
-    let running = program()?;
+    let running = program().await?;
     let peer = Peer::new();
     let mut kept = Vec::new();
     for brokers in [&addresses[..1], &addresses[2..]] {
@@ -141,17 +177,9 @@ async fn what_clients_put_into_messages_comes_back_as_it_was() -> Outcome<()> {
             false
         })
         .await;
-        let sent: Vec<Sent> = (0..MESSAGES).map(|_| Sent::draw(&mut draws)).collect();
-        for message in &sent {
-            let mut refusals = Vec::new();
-            for broker in brokers {
-                let command = send_command(&topic, Some(&message.properties), message.body.clone());
-                match peer.call(broker, command).await {
-                    Ok(_) => break,
-                    Err(refusal) => refusals.push(refusal.to_string()),
-                }
-            }
-            assert!(refusals.len() < brokers.len(), "{:?} is refused: {refusals:?}", message.properties);
+        let mut sent = Vec::new();
+        for _ in 0..MESSAGES {
+            send(&peer, brokers, &topic, Sent::draw(&mut draws), &mut sent).await?;
         }
         let records = until_there(&peer, brokers, &topic, &sent).await;
         kept.push((brokers, topic, sent, records));
@@ -174,7 +202,7 @@ async fn what_clients_put_into_messages_comes_back_as_it_was() -> Outcome<()> {
     .await;
 
     running.kill()?;
-    let running = program()?;
+    let running = program().await?;
     let peer = Peer::new();
     for (brokers, topic, sent, records) in &kept {
         assert_eq!(&until_there(&peer, brokers, topic, sent).await, records, "after a kill");

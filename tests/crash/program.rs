@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 
 use tempfile::TempDir;
 
-use crate::support::{Outcome, broker_table, configuration, free_port};
+use crate::support::{Outcome, PATIENT, broker_table, configuration, free_port};
 
 pub struct Program {
     folder: TempDir,
@@ -26,7 +26,7 @@ impl Program {
             let table = broker_table(&format!("b{number}"), *port);
             format!(
                 "{table}flushDiskType = \"{flush}\"\nmappedFileSizeCommitLog = \"2MiB\"\nmessageDelayLevel = \"1s 2s\"\n\
-                 cleanFileForciblyEnable = false\n"
+                 cleanFileForciblyEnable = false\nsyncFlushTimeout = \"1h\"\n{PATIENT}"
             )
         };
         let tables: String = ports.iter().enumerate().map(table).collect();

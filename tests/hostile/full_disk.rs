@@ -9,7 +9,7 @@ use mqcontainer::protocol::ids::QueueOffset;
 use crate::pipes::flood;
 use crate::small::Small;
 use crate::support::process::Process;
-use crate::support::{Outcome, Peer, get, until};
+use crate::support::{Outcome, PATIENT, Peer, get, until};
 use crate::{disk, world};
 
 const TOPIC: &str = "T";
@@ -31,6 +31,22 @@ fn log_and_data_fill_one_disk() -> Outcome<()> {
     })
 }
 
+#[tokio::test]
+async fn a_log_that_is_deleted_gives_its_space_back_although_nothing_is_logged() -> Outcome<()> {
+    let folder = tempfile::tempdir()?;
+    let log = folder.path().canonicalize()?.join("mq.log");
+    let small = Small::new(&format!("file = {log:?}\n"), "")?;
+    let process = Process::start(&mut small.command("", "error"))?;
+    let is_open = || {
+        let descriptors = std::fs::read_dir(format!("/proc/{}/fd", process.pid())).into_iter().flatten().flatten();
+        descriptors.flat_map(|entry| std::fs::read_link(entry.path())).any(|file| file.parent() == log.parent())
+    };
+    assert!(is_open());
+    std::fs::remove_file(&log)?;
+    until("the file is closed", || async { !is_open() }).await;
+    process.stop()
+}
+
 async fn fill_and_make_room() -> Outcome<()> {
     let small = on_a_disk_of_its_own()?;
     let process = Process::start(&mut small.command("", "debug"))?;
@@ -41,20 +57,25 @@ async fn fill_and_make_room() -> Outcome<()> {
     }
     let rounds = Cell::new(0);
     let story = async {
-        let accepted = fill(&small, &peer).await?;
-        let refused = peer.send(broker, TOPIC, "x").await.err().ok_or("a full disk takes messages")?.to_string();
+        let (accepted, refused) = fill(&small, &peer).await?;
         assert!(refused.contains("disk"), "{refused}");
         let before = rounds.get();
         until("consumers read on", || async { rounds.get() > before + 100 }).await;
         assert_eq!(get(small.http, "/livez").await?.0, 200);
 
+        // In case a page has come free, and the log has said there what it lacked.
+        flood(&small).await?;
         std::fs::remove_file(small.file("logs/mq.log"))?;
         until("messages are taken again", || async { peer.send(broker, TOPIC, "after").await.is_ok() }).await;
         until("the log says what it lacks", || async {
             small.read("logs/mq.log").is_ok_and(|log| log.contains("lines are missing here"))
         })
         .await;
-        assert_eq!(peer.pull(broker, TOPIC, QueueOffset(i64::try_from(READ + accepted)?)).await?, ["after"]);
+        let end = QueueOffset(i64::try_from(READ + accepted)?);
+        until("it follows what was accepted", || async {
+            peer.pull(broker, TOPIC, end).await.is_ok_and(|read| read == ["after"])
+        })
+        .await;
         Outcome::Ok(())
     };
     tokio::select! {
@@ -66,25 +87,31 @@ async fn fill_and_make_room() -> Outcome<()> {
 
 /// Its configuration, its log and its stores are there, and nothing else.
 fn on_a_disk_of_its_own() -> Outcome<Small> {
-    let small = Small::new("file = \"FOLDER/logs/mq.log\"\n", DEFAULTS)?;
+    let small = Small::new("file = \"FOLDER/logs/mq.log\"\n", &[DEFAULTS, PATIENT].concat())?;
     let text = small.read("container.toml")?.replace("FOLDER", &small.file("").display().to_string());
     disk::mount(&small.file(""), "100m")?;
     std::fs::write(small.file("container.toml"), text)?;
     Ok(small)
 }
 
-/// Sends messages and makes the program log until nothing is left; returns how many messages were accepted.
-async fn fill(small: &Small, peer: &Peer) -> Outcome<usize> {
+/// Sends messages and makes the program log until neither has room; returns how many messages were accepted, and the last refusal.
+async fn fill(small: &Small, peer: &Peer) -> Outcome<(usize, String)> {
     let (body, mut accepted) = ("x".repeat(BODY_BYTES), 0);
-    while rustix::fs::statvfs(small.file(""))?.f_bavail > 0 {
+    loop {
+        let was_full = rustix::fs::statvfs(small.file(""))?.f_bavail == 0;
         flood(small).await?;
         for _ in 0..SENT {
-            accepted += usize::from(peer.send(&small.brokers[0], TOPIC, &body).await.is_ok());
+            match peer.send(&small.brokers[0], TOPIC, &body).await {
+                Ok(_) => accepted += 1,
+                Err(refusal) if was_full => {
+                    println!("{accepted} messages of {BODY_BYTES} bytes were accepted");
+                    assert!(accepted > 0);
+                    return Ok((accepted, refusal.to_string()));
+                }
+                Err(_) => {}
+            }
         }
     }
-    println!("{accepted} messages of {BODY_BYTES} bytes were accepted");
-    assert!(accepted > 0);
-    Ok(accepted)
 }
 
 /// Reads the oldest messages again and again; ends when they are not given.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use crate::support::{Outcome, broker_table, configuration, free_port};
+use crate::support::{Outcome, PATIENT, broker_table, configuration, free_port};
 
 /// Everything a peer can be idle or slow for; the program sweeps every eighth of it.
 pub const IDLE: Duration = Duration::from_secs(5);
@@ -44,7 +44,7 @@ impl Program {
         let [open, strict, mute, admin, namesrv, http] = std::array::from_fn(|_| free_port());
         let limits = "[broker.limits]\ninflight_bytes = \"8MiB\"\n";
         let tables = [
-            broker_table("open", open) + &format!("maxMessageSize = {MESSAGE_MAX}\n") + limits,
+            broker_table("open", open) + &format!("maxMessageSize = {MESSAGE_MAX}\n{PATIENT}") + limits,
             broker_table("strict", strict) + "brokerPermission = 4\nautoCreateSubscriptionGroup = false\n",
             broker_table("mute", mute) + "brokerPermission = 2\n",
         ];

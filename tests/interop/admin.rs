@@ -4,13 +4,23 @@ use std::fs;
 use std::path::Path;
 
 use crate::server::{Broker, Peer, Server, peer};
-use crate::{run, toolchain};
+use crate::{run, store_swap, toolchain};
 
 #[test]
 fn mqadmin_commands_answer() {
     let Some(java) = toolchain::java() else { return };
     let server = Server::start(java, peer());
     run::java(java, &server, "MqAdmin", &[&script("mqadmin.script")]);
+}
+
+#[test]
+fn mqadmin_shows_timers_transactions_pops_and_traces() {
+    let Some(java) = toolchain::java() else { return };
+    let directory = tempfile::tempdir().unwrap();
+    let conf = "traceTopicEnable=true\ntransactionTimeOut=500\ntransactionCheckInterval=500\ntransactionCheckMax=1";
+    let server =
+        store_swap::start(java, peer(), directory.path(), &Broker::replica("broker-a", 0, conf, directory.path()));
+    run::java(java, &server, "KindsAdmin", &[&script("kinds.script")]);
 }
 
 #[test]

@@ -47,7 +47,9 @@ fn a_dledger_log_of_java_becomes_an_ordinary_one() {
         };
         run::java(java, &server, "StoreReader", &[&manifest, "moved"]);
         run::java(java, &server, "Moved", &["after", &moved]);
-        server.stop();
+        if peer == Peer::Ours {
+            server.stop();
+        }
     }
     let after: Vec<_> = roots.iter().map(|root| content(root)).collect();
     assert!(before == after, "an import changes nothing of what it reads");

@@ -39,6 +39,7 @@ fn run(example: &str, program: &str) -> Option<String> {
         return None;
     }
     toolchain::java()?;
+    let _turn = toolchain::maven_turn();
     let server = Server::shipped();
     let folder = server.directory().join(example);
     fs::create_dir_all(&folder).unwrap();

@@ -2,7 +2,9 @@
 
 use std::process::Command;
 
-use crate::{run, server, toolchain};
+use crate::server::{self, Broker, peer};
+use crate::store_swap::start;
+use crate::{run, toolchain};
 
 #[test]
 fn go_client_sends_and_consumes() {
@@ -10,5 +12,16 @@ fn go_client_sends_and_consumes() {
     let server = server::shared(java);
     let mut command = Command::new(go);
     command.args([&server.namesrv, "GoTopic", "50"]).env("HOME", server.directory());
+    run::verdict(command, &server);
+}
+
+#[test]
+fn go_client_filters_asks_and_leaves_traces() {
+    let (Some(java), Some(go)) = (toolchain::java(), toolchain::go()) else { return };
+    let directory = tempfile::tempdir().unwrap();
+    let broker = Broker::replica("broker-a", 0, "traceTopicEnable=true", directory.path());
+    let server = start(java, peer(), directory.path(), &broker);
+    let mut command = Command::new(go);
+    command.args([&server.namesrv, "Go", "10", "kinds"]).env("HOME", server.directory());
     run::verdict(command, &server);
 }

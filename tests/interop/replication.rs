@@ -53,8 +53,8 @@ fn follow(master: Peer, slave: Peer) {
     run::java(java, &leading, "StoreReader", &[&manifest]);
     equal(&leader, &follower, &[&leading, &following]);
     same_tables(&leader, &follower, &[&leading, &following]);
-    following.stop();
-    leading.stop();
+    let ours = if master == Peer::Java { following } else { leading };
+    ours.stop();
 }
 
 /// Waits until the files of the follower name the topics, groups and offsets that those of the leader name. A Java slave asks its
@@ -172,5 +172,4 @@ fn our_late_slave_learns_the_ends_of_a_java_master() {
     expected.sort_unstable();
     assert_eq!(told, expected, "{}", logs());
     following.stop();
-    leading.stop();
 }

@@ -1,5 +1,6 @@
 //! The servers under test: our container, or Java's NameServer and brokers with the same names and ports.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::io::{Read, Write as _};
@@ -77,7 +78,8 @@ impl Broker {
         format!(
             "brokerClusterName=DefaultCluster\nbrokerName={}\nbrokerId={}\nbrokerIP1=127.0.0.1\nbrokerIP2=127.0.0.1\nlistenPort={}\n\
              namesrvAddr={namesrv}\nstorePathRootDir={store}\nstorePathCommitLog={store}/commitlog\n\
-             mappedFileSizeCommitLog=16777216\nwaitTimeMillsInSendQueue=10000\nenablePropertyFilter=true\n{MESSAGE_DELAY_LEVEL}\n{}\n",
+             mappedFileSizeCommitLog=16777216\nwaitTimeMillsInSendQueue=10000\nosPageCacheBusyTimeOutMills=10000\n\
+             enablePropertyFilter=true\n{MESSAGE_DELAY_LEVEL}\n{}\n",
             self.name, self.id, self.port, self.more
         )
     }
@@ -170,13 +172,13 @@ impl Server {
     pub fn shipped() -> Server {
         let temporary = tempfile::tempdir().unwrap();
         let directory = temporary.path().to_owned();
-        let mut text = mqcontainer::config::BUILT_IN.to_owned();
+        let (text, mut moves) = (mqcontainer::config::BUILT_IN, BTreeMap::new());
         let mut moved = |port: u16, distances: &[i32]| {
             let free = free_ports(distances);
             for distance in distances.iter().filter(|distance| **distance >= 0) {
                 let [from, to] = [port, free].map(|port| (i32::from(port) + distance).to_string());
                 assert!(*distance > 0 || text.contains(&from), "container.toml has no port {from}");
-                text = text.replace(&from, &to);
+                moves.insert(from.into_bytes(), to.into_bytes());
             }
             free
         };
@@ -185,8 +187,10 @@ impl Server {
         for port in [10911, 10921, 20911, 20921, 20931] {
             moved(port, &[-2, 0, 1]);
         }
-        let file = directory.join("container.toml");
-        fs::write(&file, text).unwrap();
+        // In one pass: a free port may be, or end in, one that is still to be moved.
+        let words = text.as_bytes().chunk_by(|one, next| one.is_ascii_digit() == next.is_ascii_digit());
+        let words: Vec<&[u8]> = words.map(|word| moves.get(word).map_or(word, Vec::as_slice)).collect();
+        fs::write(directory.join("container.toml"), words.concat()).unwrap();
         let mut server = Server::empty(&directory, format!("127.0.0.1:{namesrv}"), Vec::new());
         server.grpc = Some(format!("127.0.0.1:{grpc}"));
         server._temporary = Some(temporary);

@@ -27,7 +27,6 @@ fn a_java_store_is_taken_over_and_given_back() {
     run::java(java, &server, "StoreReader", &[&manifest]);
     run::java(java, &server, "StoreWriter", &[&manifest, "500", "3"]);
     run::java(java, &server, "StoreReader", &[&manifest]);
-    server.stop();
 }
 
 /// A directory of ours, left by kill -9 and then by a clean stop, is a Java directory each time.
@@ -56,7 +55,6 @@ fn a_store_of_ours_opens_in_java() {
 
     let server = start(java, Peer::Java, directory.path(), &broker);
     run::java(java, &server, "StoreReader", &[&manifest]);
-    server.stop();
 }
 
 pub fn start(java: &Java, peer: Peer, directory: &Path, broker: &Broker) -> Server {

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::OnceLock;
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 /// Class paths of the built Java programs.
 pub struct Java {
@@ -44,7 +44,14 @@ pub fn present(tool: &str, version: &str) -> bool {
     present
 }
 
+/// Held while mvn runs: two that fetch the same files into an empty repository may spoil them.
+pub fn maven_turn() -> MutexGuard<'static, ()> {
+    static TURN: Mutex<()> = Mutex::new(());
+    TURN.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 fn build_java() -> Java {
+    let _turn = maven_turn();
     let build = built("java", |source, build| {
         let mut mvn = Command::new("mvn");
         mvn.args(["-B", "-q", "process-classes"])

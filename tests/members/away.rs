@@ -7,8 +7,8 @@ use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::QueueOffset;
 
 use super::group::Group;
-use super::support::{DEADLINE, Outcome, Peer, until};
-use super::{ALL, TOPIC, without};
+use super::support::{Outcome, Peer, until};
+use super::{ALL, TOPIC, send_to_new_leader, without};
 
 /// The oldest file of a log, by its name; none when it has just begun anew.
 fn first(root: &Path) -> String {
@@ -37,7 +37,11 @@ async fn a_member_away_longer_than_retention_begins_its_log_anew() -> Outcome<()
         let clean = Command { code: request::DELETE_EXPIRED_COMMITLOG, ..Command::default() };
         peer.call(&group.address(member), clean).await.is_ok() && first(&group.root(member)) > first(&group.root(away))
     };
-    until("the others delete what comes next", async || has_deleted(leader).await & has_deleted(other).await).await;
+    until("the others delete what comes next", async || {
+        (has_deleted(leader).await & has_deleted(other).await)
+            && first(&group.root(leader)) == first(&group.root(other))
+    })
+    .await;
 
     group.start(away).await?;
     let has_ended = || group.live[&away].started.ended.is_finished();
@@ -61,7 +65,7 @@ async fn a_member_away_longer_than_retention_begins_its_log_anew() -> Outcome<()
     // Now another one may go, and the queue goes on with the same numbers.
     group.kill(leader).await;
     let next = group.leader(&rest).await;
-    let sent = tokio::time::timeout(DEADLINE, peer.send(&group.address(next), TOPIC, "last")).await??;
+    let sent = send_to_new_leader(&peer, &group.address(next), TOPIC, "last").await?;
     assert_eq!(sent, QueueOffset(60));
     group.stop_all().await;
     Ok(())

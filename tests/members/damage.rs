@@ -4,13 +4,13 @@ use std::fs;
 
 use super::group::Group;
 use super::support::{Outcome, Peer, until};
-use super::{ALL, Producer, TOPIC, without};
+use super::{ALL, Producer, STEADY, TOPIC, without};
 
 /// Its log goes on furthest, so it is elected; but it hands over as soon as another one can lead, and consumers get every message.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_lost_a_message_leads_only_while_no_other_can() -> Outcome<()> {
     const BODY: &str = "a message that one disk will lose";
-    let mut group = Group::new(3, "")?;
+    let mut group = Group::new(3, STEADY)?;
     group.start_all().await?;
     let damaged = group.leader(&ALL).await;
     let rest = without(damaged);
@@ -47,7 +47,7 @@ async fn a_member_that_lost_a_message_leads_only_while_no_other_can() -> Outcome
 /// Its first start ends with a table that cannot be read. The one after that must not vote as if nothing were missing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_lost_committed_messages_is_in_doubt_after_a_start_that_failed_too() -> Outcome<()> {
-    let mut group = Group::new(3, "")?;
+    let mut group = Group::new(3, STEADY)?;
     group.start_all().await?;
     let leader = group.leader(&ALL).await;
     let peer = Peer::new();

@@ -136,10 +136,15 @@ impl Group {
         Ok(())
     }
 
+    /// Returns when any one of them may go: a new member's vote counts only with everybody's until it has caught up, and has that on disk.
     pub async fn start_all(&mut self) -> Outcome<()> {
         for member in 0..u32::try_from(self.config.len())? {
             self.start(member).await?;
         }
+        let is_sure = |member: &u32| {
+            std::fs::read_to_string(self.root(*member).join("raftState")).is_ok_and(|state| !state.contains("doubt="))
+        };
+        until("no member is in doubt", || std::future::ready(self.live.keys().all(is_sure))).await;
         Ok(())
     }
 
@@ -157,6 +162,9 @@ impl Group {
         live.started.links.cancel();
         let _aborted = live.started.ended.await;
         live.started.links.ended().await;
+        // Its jobs would have died with a process. Here they must not write into the folder of its next life.
+        let pool = &self.env.pool;
+        until("its jobs have ended", || std::future::ready(pool.waiting() == 0 && pool.running() == 0)).await;
     }
 
     /// Envelopes reach it until it has stopped.

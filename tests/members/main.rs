@@ -35,6 +35,9 @@ const TOPIC: &str = "T";
 /// All members.
 const ALL: [u32; 3] = [0, 1, 2];
 
+/// Whoever leads goes on although the machine stands still for a moment.
+const STEADY: &str = "raft.election_timeout_millis = [2500, 3500]";
+
 /// Sends messages with growing numbers. One that was not acknowledged may be there all the same, so it is sent no second time.
 struct Producer {
     peer: Peer,
@@ -71,6 +74,23 @@ impl Producer {
         let answer = self.peer.send(&group.address(member), TOPIC, "to one that does not lead").await;
         answer.is_err_and(|error| code(&*error) == Some(response::SERVICE_NOT_AVAILABLE))
     }
+}
+
+/// Sends until it is not refused: a new leader is announced before a majority has answered its first heartbeat.
+async fn send_to_new_leader(peer: &Peer, leader: &str, topic: &str, body: &str) -> Outcome<QueueOffset> {
+    let sending = async {
+        loop {
+            match peer.send(leader, topic, body).await {
+                Err(error) if is_not_now(&*error) => {}
+                sent => return sent,
+            }
+        }
+    };
+    tokio::time::timeout(DEADLINE, sending).await?
+}
+
+fn is_not_now(error: &(dyn std::error::Error + 'static)) -> bool {
+    matches!(code(error), Some(response::SERVICE_NOT_AVAILABLE | response::SYSTEM_BUSY))
 }
 
 /// All members but one.
@@ -124,7 +144,7 @@ async fn lives_on(flush: &str) -> Outcome<()> {
         match tokio::time::timeout(DEADLINE, producer.peer.pull(&group.address(last), TOPIC, from)).await? {
             Ok(more) => read.extend(more),
             // It leads no more: a busy machine may change that at any time.
-            Err(error) if code(&*error) == Some(response::SERVICE_NOT_AVAILABLE) => {}
+            Err(error) if is_not_now(&*error) => {}
             Err(error) => return Err(error),
         }
     }

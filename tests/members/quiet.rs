@@ -6,7 +6,7 @@ use mqcontainer::protocol::ids::QueueOffset;
 
 use super::group::Group;
 use super::support::{Outcome, Peer, until};
-use super::{ALL, TOPIC};
+use super::{ALL, TOPIC, send_to_new_leader};
 
 const QUIET: &str = "quiet";
 /// The member that gets another disk; it leads when it can.
@@ -21,7 +21,7 @@ async fn an_emptied_member_that_leads_goes_on_with_the_numbers_of_a_quiet_queue(
     group.start_all().await?;
     let leader = group.address(group.leader(&[EMPTIED]).await);
     for number in 0..40 {
-        assert_eq!(peer.send(&leader, QUIET, "old").await?, QueueOffset(number));
+        assert_eq!(send_to_new_leader(&peer, &leader, QUIET, "old").await?, QueueOffset(number));
     }
     // Three files of 1 MiB each.
     for number in 0..60 {
@@ -45,7 +45,7 @@ async fn an_emptied_member_that_leads_goes_on_with_the_numbers_of_a_quiet_queue(
     group.start(EMPTIED).await?;
     peer.hang_up(&leader);
     group.leader(&[EMPTIED]).await;
-    assert_eq!(peer.send(&leader, QUIET, "new").await?, QueueOffset(40));
+    assert_eq!(send_to_new_leader(&peer, &leader, QUIET, "new").await?, QueueOffset(40));
     until("the group at 40 gets it", async || {
         peer.pull(&leader, QUIET, QueueOffset(40)).await.is_ok_and(|bodies| bodies == ["new"])
     })

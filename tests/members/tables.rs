@@ -9,9 +9,9 @@ use mqcontainer::protocol::headers::topic_admin::{CreateTopicRequest, TopicConfi
 use mqcontainer::protocol::ids::QueueOffset;
 use mqcontainer::protocol::json;
 
-use super::code;
 use super::group::Group;
-use super::support::{DEADLINE, Outcome, Peer};
+use super::support::{DEADLINE, Outcome, Peer, send_command, until};
+use super::{STEADY, code, send_to_new_leader};
 
 struct Asking<'a> {
     peer: &'a Peer,
@@ -97,7 +97,7 @@ async fn what_was_acknowledged_outlives_leaders_and_a_deleted_topic_begins_anew(
     let asking = Asking { peer: &peer, group: &group, leader: first };
     assert_eq!((asking.create("made", 3).await?, asking.create_group("g", 7).await?), (0, 0));
     for body in ["a", "b"] {
-        peer.send(&group.address(first), "old", body).await?;
+        assert_eq!(asking.ask(send_command("old", None, body.into())).await?.code, 0);
     }
     assert_eq!((asking.delete("old").await?, asking.create("made", 5).await?), (0, 0));
     group.kill(first).await;
@@ -110,13 +110,11 @@ async fn what_was_acknowledged_outlives_leaders_and_a_deleted_topic_begins_anew(
         (Some(5), 7, None)
     );
     // Not before the deletion is through, which is not known to be committed when the new leader begins.
-    let sent = loop {
-        match peer.send(&group.address(second), "old", "c").await {
-            Err(error) if code(&*error) == Some(response::SYSTEM_BUSY) => tokio::task::yield_now().await,
-            sent => break sent?,
-        }
-    };
-    assert_eq!(sent, QueueOffset(0));
+    match send_to_new_leader(&peer, &group.address(second), "old", "c").await {
+        // Behind a slow sync it is committed later; the pull below shows its number.
+        Err(error) if code(&*error) == Some(response::SYSTEM_ERROR) => {}
+        sent => assert_eq!(sent?, QueueOffset(0)),
+    }
     group.start(first).await?;
     group.logs_become_equal().await;
     group.stop_all().await;
@@ -127,6 +125,33 @@ async fn what_was_acknowledged_outlives_leaders_and_a_deleted_topic_begins_anew(
     let asking = Asking { peer: &peer, group: &group, leader: third };
     assert_eq!((asking.queues("made").await?, asking.tries("g").await?), (Some(5), 7));
     assert_eq!(peer.pull_all(&group.address(third), "old", 1).await?, ["c"]);
+    group.stop_all().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_mode_of_a_group_reaches_followers_and_holds_at_the_next_leader() -> Outcome<()> {
+    let (peer, mut group) = (Peer::new(), Group::new(3, STEADY)?);
+    group.start_all().await?;
+    let first = group.leader(&[0, 1, 2]).await;
+    let asking = Asking { peer: &peer, group: &group, leader: first };
+    assert_eq!((asking.create("t", 1).await?, asking.create_group("g", 7).await?), (0, 0));
+    let body = br#"{"consumerGroup":"g","mode":"POP","popShareQueueNum":0,"topic":"t"}"#.to_vec().into();
+    assert_eq!(
+        asking.ask(Command { code: request::SET_MESSAGE_REQUEST_MODE, body, ..Command::default() }).await?.code,
+        0
+    );
+    let pops = async |address: String| {
+        let answer = peer.call(&address, Command { code: request::GET_ALL_MESSAGE_REQUEST_MODE, ..Command::default() });
+        answer.await.is_ok_and(|answer| String::from_utf8_lossy(&answer.body.to_bytes()).contains("POP"))
+    };
+    let rest: Vec<u32> = (0..3).filter(|member| *member != first).collect();
+    for member in &rest {
+        until("a follower has the mode", || pops(group.address(*member))).await;
+    }
+    group.kill(first).await;
+    let second = group.leader(&rest).await;
+    assert!(pops(group.address(second)).await);
     group.stop_all().await;
     Ok(())
 }

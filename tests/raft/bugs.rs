@@ -42,21 +42,20 @@ pub enum Bug {
 }
 
 impl Bug {
-    /// The first seed that catches it. Those above 100 need a rare schedule; the test begins there, since tens of thousands of seeds take minutes
+    /// A seed that catches it. Those above 100 need a rare schedule; the test begins there, since tens of thousands of seeds take minutes
     /// in a debug build.
     pub fn first_seed(self) -> Option<u64> {
         match self {
-            Bug::VoteBeforeSave | Bug::CommitOldTerm | Bug::ReportBeforeFlush => Some(0),
+            Bug::VoteBeforeSave | Bug::ReportBeforeFlush => Some(0),
+            Bug::CountLearner | Bug::BuryTheLiving => Some(23),
             Bug::ForgetMembers => Some(26),
-            Bug::CountLearner => Some(5),
-            Bug::VoteUncompared => Some(7),
+            Bug::CommitOldTerm => Some(1),
+            Bug::VoteUncompared | Bug::ForgetDoubt => Some(4),
             Bug::SkipCut => Some(10),
-            Bug::IgnoreLease => Some(46),
-            Bug::ForgetDoubt => Some(105),
-            Bug::VoteForOldMembers => Some(1_925),
+            Bug::IgnoreLease => Some(47),
+            Bug::VoteForOldMembers => Some(379),
             Bug::ForgetVote => Some(1_343),
-            Bug::BuryTheLiving => Some(7_398),
-            Bug::ChangeUninstalled => Some(7_987),
+            Bug::ChangeUninstalled => Some(8_530),
             // Not by chance in 20,000 seeds, but by a schedule with a name: scenarios.rs.
             Bug::CountOldAck | Bug::CountLost | Bug::FollowBeforeSave | Bug::KeepLink | Bug::TrustAtOnce => None,
         }

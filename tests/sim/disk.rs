@@ -470,7 +470,11 @@ impl Disk for SimDisk {
     fn remove(&self, path: &Path) -> io::Result<()> {
         let mut state = self.lock_state();
         state.change()?;
-        state.names_changed |= state.names.remove(path).is_some();
+        let Some(inode) = state.names.remove(path) else { return Ok(()) };
+        state.names_changed = true;
+        // Its space comes back. The inode stays, as a loss of power may bring its name back.
+        let freed = state.inodes.get(&inode).map_or(0, |inode| inode.used.len());
+        state.capacity_sectors = state.capacity_sectors.saturating_add(freed);
         Ok(())
     }
 

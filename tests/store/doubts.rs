@@ -1,7 +1,8 @@
-//! What a start finds out is known to the next one too when it fails.
+//! What a start finds out about a log, of a group above all; and that the next one knows it too when this one fails.
 
 use mqcontainer::config::FlushDiskType;
 use mqcontainer::env::{Disk, OpenMode};
+use mqcontainer::protocol::ids::QueueId;
 use mqcontainer::store::{Commits, Options};
 
 use crate::disk::Crash;
@@ -82,5 +83,41 @@ fn a_start_that_fails_late_does_not_hide_what_a_member_lacks() {
         world.crash(Crash::Process);
         world.open();
         assert!(!world.store().lacks_committed(), "{damage}");
+    }
+}
+
+#[test]
+fn a_damaged_number_behind_what_is_committed_costs_its_queue_nothing() {
+    // The bytes of the number of the last three records of a queue, 15 to 17: so one becomes 0.
+    for (byte, index) in (20..28).flat_map(|byte| [(byte, 0), (byte, 1), (byte, 2)]) {
+        let mut world = member(62);
+        world.open();
+        let places = [(); 3].map(|()| world.append_one("t", 0, 100).unwrap().physical[0].0.unsigned_abs());
+        world.settle();
+        world.crash(Crash::Process);
+        let file = path(&format!("commitlog/{:020}", places[index] / SEGMENT * SEGMENT));
+        world.disk.flip_bit(&file, usize::try_from(places[index] % SEGMENT).unwrap() + byte, 4);
+        world.open();
+        let store = world.store();
+        store.commit(store.written());
+        world.settle();
+        let range = world.view().queue_range("t", QueueId(0));
+        assert_eq!((range.min.0, range.max.0), (0, 18), "byte {byte} of record {index}");
+    }
+}
+
+#[test]
+fn what_is_confirmed_may_end_within_a_record_that_is_read_back() {
+    let mut world = member(63);
+    world.open();
+    let [_, second] = [(); 2].map(|()| world.append_one("t", 0, 100).unwrap());
+    world.settle();
+    world.crash(Crash::Process);
+    world.open();
+    for (confirmed, shown) in [(second.physical[0] + 3, 16), (second.physical[0] + 50, 16), (second.end, 17)] {
+        world.store().commit(confirmed);
+        world.settle();
+        assert_eq!(world.store().poisoned(), None);
+        assert_eq!(world.view().queue_range("t", QueueId(0)).max.0, shown);
     }
 }

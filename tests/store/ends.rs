@@ -1,12 +1,13 @@
 //! A copy whose log begins late numbers the messages of quiet queues as the log does that it copies.
 
 use mqcontainer::config::FlushDiskType;
+use mqcontainer::env::Disk;
 use mqcontainer::protocol::ids::{PhysicalOffset, QueueId};
 
 use crate::cleaning::{expire, fill};
 use crate::copies::{catch_up, check_copy, follower};
 use crate::disk::Crash;
-use crate::world::World;
+use crate::world::{World, path};
 
 /// A master that has forty messages of a quiet queue behind it, and later ones of another queue.
 fn master() -> World {
@@ -145,4 +146,49 @@ fn a_copy_that_turns_to_another_log_forgets_the_ends_of_the_first() {
     copy.settle();
     assert_eq!(copy.store().ends_known(), Some(PhysicalOffset(0)), "no log may begin late with these");
     assert!(!copy.view().queue_ends().ends.contains_key("quiet"));
+}
+
+/// What people do to have the queues made anew.
+fn delete_queues(world: &World) {
+    world.disk.remove_dir(&path("consumequeue")).unwrap();
+}
+
+#[test]
+fn the_end_of_a_queue_is_saved_before_its_last_message_goes() {
+    for (changes, is_full) in (0..12).flat_map(|changes| [(changes, false), (changes, true)]) {
+        let mut world = World::new(changes, FlushDiskType::Sync);
+        (0..40).for_each(|_| drop(world.append_one("quiet", 1, 10).unwrap()));
+        fill(&mut world, 4);
+        world.settle();
+        expire(&mut world);
+        let deleting = loop {
+            world.collect_jobs();
+            match world.outstanding.iter().position(|job| job.name() == "delete files") {
+                Some(index) => break world.outstanding.remove(index),
+                None => world.run_job(0),
+            }
+        };
+        world.disk.limit_space(is_full.then_some(0));
+        world.disk.end_within(changes, |disk| drop(deleting.run(disk)));
+        world.crash(Crash::Process);
+        world.disk.limit_space(None);
+        delete_queues(&world);
+        world.open();
+        assert_eq!(world.view().queue_range("quiet", QueueId(1)).max.0, 40, "{changes} changes, full: {is_full}");
+    }
+}
+
+#[test]
+fn ends_that_an_earlier_owner_has_not_saved_are_saved_at_the_start() {
+    let mut world = master();
+    world.stop();
+    world.disk.lose(&path("queueEnds"));
+    world.open();
+    world.settle();
+    world.crash(Crash::Process);
+    delete_queues(&world);
+    world.open();
+    assert_eq!(world.view().queue_range("quiet", QueueId(1)).max.0, 40);
+    let disk = world.disk.clone();
+    assert!(world.store().lacks_ends(&disk), "as a slave it would still ask for those that it has never seen");
 }

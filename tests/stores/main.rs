@@ -100,10 +100,9 @@ async fn this_release_writes_the_same() -> Outcome<()> {
         contents::check_all(&client, broker).await?;
     }
     for name in ["slave", "n0", "n1", "n2"] {
-        contents::check_messages(&client, &server.addresses[name]).await?;
-    }
-    for name in ["slave", "n0", "n1", "n2"] {
+        // A copy refuses pulls until it knows the topic.
         contents::has_tables(&client, &server.addresses[name]).await;
+        contents::check_messages(&client, &server.addresses[name]).await?;
     }
     server.stop_broker_then_kill(&client, "slave").await?;
     if let Some(target) = std::env::var_os("WRITE_STORES") {

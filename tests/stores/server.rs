@@ -69,7 +69,7 @@ impl Server {
                 "slave" => "brokerName = \"pair\"\nbrokerRole = \"SLAVE\"\nbrokerId = 1\n".to_owned(),
                 _ => format!(
                     "brokerName = \"group\"\nenableDLegerCommitLog = true\ndLegerSelfId = \"{name}\"\n\
-                     dLegerPeers = \"{members}\"\n"
+                     dLegerPeers = \"{members}\"\nraft.election_timeout_millis = [2500, 3500]\n"
                 ),
             };
             format!(

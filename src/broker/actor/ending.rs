@@ -8,7 +8,7 @@ use super::{Actor, Inbound, Waiting};
 use crate::broker::action::Action;
 use crate::broker::error::Error;
 use crate::broker::event::Event;
-use crate::broker::handle::Exit;
+use crate::broker::handle::{Exit, Mail};
 use crate::broker::machine::{Host, Input};
 use crate::env::{Disk, Share};
 
@@ -80,7 +80,7 @@ impl Actor {
     pub(super) async fn fail(&mut self, reason: String) -> Exit {
         tracing::error!(broker = %self.shell.parts.owner, reason, "broker failed");
         self.shell.parts.mailbox.close();
-        while let Ok(request) = self.shell.parts.mailbox.try_recv() {
+        while let Ok(Mail { request, .. }) = self.shell.parts.mailbox.try_recv() {
             let reason = format!("the broker has failed: {reason}");
             request.reply.answer(Error::Busy { reason }.to_response());
         }

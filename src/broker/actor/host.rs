@@ -8,7 +8,7 @@ use crate::broker::core::Core;
 use crate::broker::event::Event;
 use crate::broker::machine::{Before, Host, Writing};
 use crate::protocol::command::Command;
-use crate::remoting::ConnectionId;
+use crate::remoting::{Connection, ConnectionId, Unbuilt};
 
 impl Host for Shell {
     fn write<T>(&mut self, writing: Writing, work: impl FnOnce() -> T) -> (T, Duration) {
@@ -38,6 +38,14 @@ impl Host for Shell {
     fn run(&mut self, job: crate::store::Job) {
         let job = self.pool_job(job);
         self.jobs.push_back(job);
+    }
+
+    fn acknowledge(&mut self, _: &Core, to: RequestId, answer: Box<dyn Unbuilt>) {
+        match self.slots.remove(&to) {
+            Some(slot) if self.quiet.is_quiet() => self.answer(slot, answer.build()),
+            Some(slot) => slot.answer_unbuilt(answer),
+            None => debug_assert!(false, "a request is answered once"),
+        }
     }
 
     fn heard(&mut self) -> Option<Event> {
@@ -88,6 +96,8 @@ impl Host for Shell {
                 }
             }
             Action::Append { .. }
+            | Action::AppendPlain(_)
+            | Action::Acknowledge { .. }
             | Action::Persist { .. }
             | Action::DeleteTopic { .. }
             | Action::Clean(_)
@@ -106,8 +116,16 @@ impl Shell {
     fn reply(&mut self, to: RequestId, response: Command) {
         let slot = self.slots.remove(&to);
         debug_assert!(slot.is_some(), "a request is answered once");
-        if let Some(slot) = slot {
-            self.answer(slot, response);
+        let Some(slot) = slot else { return };
+        let connection = slot.connection().filter(|_| !response.body.is_empty()).cloned();
+        self.answer(slot, response);
+        // Pops are read for a whole group, so they cannot wait for their peer as pulls do.
+        if let Some(connection) = connection.filter(Connection::is_congested) {
+            self.quiet.tell(Event::Congested(connection.id()));
+            if !self.congested.contains(&connection.id()) {
+                self.congested.push(connection.id());
+                self.parts.readers.await_relief(connection);
+            }
         }
     }
 

@@ -38,7 +38,7 @@ use crate::env::mailbox::{Receiver, Sender, oneshot};
 use crate::env::{Device, Env, Job, Share};
 use crate::protocol::ids::{Moment, Now};
 use crate::protocol::raft::Envelope;
-use crate::remoting::{Client, Connection, ConnectionId, ReplySlot, Request};
+use crate::remoting::{Client, Connection, ConnectionId, ReplySlot};
 use crate::replication::Incoming;
 use crate::replication::following::Leader;
 use crate::replication::sender::LogState;
@@ -51,7 +51,7 @@ use self::quiet::Quiet;
 pub use self::raft::LocalLinks;
 use self::raft::{ENVELOPES_MAX, Followed, ends_write};
 use self::replication::INCOMING_MAX;
-use self::turn::{TURN_REQUESTS, Turn};
+use self::turn::{TURN_BYTES, TURN_REQUESTS, Turn};
 use super::action::{Announcement, RequestId};
 use super::catch_up::Copying;
 use super::consumption::pending_pulls::Pull;
@@ -60,7 +60,7 @@ use super::core;
 use super::escape::Escaped;
 use super::event::{Event, Pulled};
 use super::group::{Members, Presence};
-use super::handle::{Control, Exit};
+use super::handle::{Control, Exit, Mail};
 use super::machine::{Input, Inputs, Machine};
 use super::raft::RaftStatus;
 use super::readers::Readers;
@@ -87,6 +87,8 @@ pub(super) enum Inbound {
     Job(JobDone),
     /// A job was lost, because it panicked.
     JobLost,
+    /// A slave wants to know when the topics and groups that it has fetched are on disk.
+    AwaitTables(oneshot::Sender<()>),
 }
 
 /// Everything that an actor starts with, beside its machine.
@@ -94,7 +96,7 @@ pub(super) struct Parts {
     pub(super) env: Env,
     pub(super) owner: Arc<str>,
     pub(super) config_folder: PathBuf,
-    pub(super) mailbox: Receiver<Request>,
+    pub(super) mailbox: Receiver<Mail>,
     pub(super) control: Receiver<Control>,
     /// Connections have ended of which `control` had no room to say so.
     pub(super) missed: Arc<AtomicBool>,
@@ -109,6 +111,8 @@ pub(super) struct Parts {
     pub(super) announce: watch::Sender<Announcement>,
     /// Whether its log follows another one now.
     pub(super) follows: watch::Sender<bool>,
+    /// Whether it acts for its master, or still delivers what it has begun then.
+    pub(super) acts: watch::Sender<bool>,
     /// Whether the broker takes part in its group.
     pub(super) presence: watch::Sender<Presence>,
     /// Who is there, as the NameServers say.
@@ -153,6 +157,8 @@ struct Shell {
     parts: Parts,
     slots: HashMap<RequestId, ReplySlot>,
     connections: HashMap<ConnectionId, Connection>,
+    /// Those of which a reader will say when they are relieved.
+    congested: Vec<ConnectionId>,
     next_request: u64,
     crowd: Crowd,
     standstills: Standstills,
@@ -169,6 +175,8 @@ struct Shell {
     followed: Followed,
     /// Who waits for a master to hand over.
     handing_over: Option<oneshot::Sender<()>>,
+    /// Who waits for topics and groups to be on disk.
+    awaits_tables: Option<oneshot::Sender<()>>,
     day: i64,
     day_known: Option<Moment>,
 }
@@ -176,7 +184,7 @@ struct Shell {
 /// What has come since the last turn.
 #[derive(Default)]
 struct Waiting {
-    requests: Vec<Request>,
+    requests: Vec<Mail>,
     results: Vec<Inbound>,
     incoming: Vec<Incoming>,
     posts: Vec<crate::raft::Event>,
@@ -193,9 +201,11 @@ impl Actor {
             quiet: Quiet::default(),
             followed: Followed::default(),
             handing_over: None,
+            awaits_tables: None,
             parts,
             slots: HashMap::new(),
             connections: HashMap::new(),
+            congested: Vec::new(),
             next_request: 0,
             crowd: Crowd::default(),
             standstills: Standstills::default(),
@@ -214,6 +224,9 @@ impl Actor {
         self.turn();
         // Kept over many turns, because setting a timer costs more than a wake-up too many.
         let mut alarm = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
+        // So is a place among those who wait for a value to change.
+        let mut members = std::pin::pin!(changed(self.shell.parts.members.clone()));
+        let mut links = std::pin::pin!(changed(self.shell.parts.local_links.clone()));
         let (mut rings_at, mut stops) = (None, None);
         loop {
             let deadline = self.machine.next_deadline();
@@ -237,8 +250,14 @@ impl Actor {
                 _ = parts.inbound.recv_many(results, RESULTS_MAX) => {}
                 1.. = parts.mailbox.recv_many(requests, TURN_REQUESTS) => {}
                 _ = parts.incoming.recv_many(incoming, INCOMING_MAX) => {}
-                Ok(()) = parts.members.changed() => self.members_named(),
-                Ok(()) = parts.local_links.changed() => self.shell.follow_again(&self.machine.core),
+                seen = &mut members => {
+                    members.set(changed(seen));
+                    self.members_named();
+                }
+                seen = &mut links => {
+                    links.set(changed(seen));
+                    self.shell.follow_again(&self.machine.core);
+                }
                 () = &mut alarm => rings_at = None,
             }
             if !waiting.requests.is_empty() && (self.shell.crowd_comes() || self.shell.turn.is_over()) {
@@ -258,7 +277,7 @@ impl Actor {
         }
     }
 
-    /// Takes what else is waiting; all of it is one turn.
+    /// Takes what else is waiting; all of it is one turn, unless it is more than [`TURN_BYTES`].
     fn drain(&mut self, waiting: &mut Waiting) {
         let Waiting { requests, results, incoming, posts } = waiting;
         let parts = &mut self.shell.parts;
@@ -275,13 +294,19 @@ impl Actor {
         incoming.drain(..).for_each(|news| self.inputs.push(Input::Link(news)));
         let count = requests.len();
         self.shell.turn.took(count);
-        self.shell.quiet.begin(count);
+        self.shell.quiet.begin(count, self.shell.crowd.is_dense());
         let send_wait = self.machine.core.send_wait();
-        for request in requests.drain(..) {
-            if let Some(entered) = request.reply.entered() {
+        let mut bytes = 0;
+        for mail in requests.drain(..) {
+            if bytes >= TURN_BYTES {
+                self.turn();
+                bytes = 0;
+            }
+            bytes += mail.request.reply.request_bytes();
+            if let Some(entered) = mail.request.reply.entered() {
                 self.shell.parts.stages.queue.time(taken.saturating_sub(entered));
             }
-            self.shell.request(request, send_wait, &mut self.inputs);
+            self.shell.request(mail, send_wait, &mut self.inputs);
         }
         let is_idle = count == 0 && self.inputs.is_empty();
         self.turn();
@@ -304,6 +329,9 @@ impl Actor {
         self.shell.tell_copying(&mut self.machine.core);
         self.shell.tell_raft_status(&self.machine.core);
         self.shell.tell_replica_status(&self.machine.core);
+        if let Some(done) = self.shell.awaits_tables.take_if(|_| !self.machine.core.is_saving_tables()) {
+            let _gone = done.send(());
+        }
         self.shell.quiet.end();
     }
 
@@ -331,6 +359,14 @@ impl Actor {
     }
 }
 
+/// Gives the receiver back when its value has changed.
+async fn changed<T>(mut value: watch::Receiver<T>) -> watch::Receiver<T> {
+    match value.changed().await {
+        Ok(()) => value,
+        Err(_never_again) => std::future::pending().await,
+    }
+}
+
 /// Takes more while there is some, up to a limit.
 fn fill<T>(list: &mut Vec<T>, limit: usize, mut next: impl FnMut() -> Option<T>) {
     while list.len() < limit
@@ -350,7 +386,7 @@ impl Shell {
         Duration::from_millis(millis).min(SLEEP_MAX)
     }
 
-    fn request(&mut self, request: Request, send_wait: Duration, inputs: &mut Inputs) {
+    fn request(&mut self, Mail { request, plain }: Mail, send_wait: Duration, inputs: &mut Inputs) {
         if let Some(refusal) = self.too_late(&request, send_wait) {
             return request.reply.answer(refusal);
         }
@@ -360,7 +396,7 @@ impl Shell {
         let client = core::Client { connection: request.connection.id(), remote: request.connection.remote() };
         let has_ended = self.has_ended(request.connection);
         self.slots.insert(id, request.reply);
-        inputs.push(Input::Event(Event::Request { id, client, command: request.command }));
+        inputs.push_prepared(Event::Request { id, client, command: request.command }, plain);
         if let Some(connection) = has_ended {
             inputs.push(Input::Event(Event::Closed(connection)));
         }
@@ -376,6 +412,9 @@ impl Shell {
         match inbound {
             Inbound::Event(event) => {
                 self.under_way -= usize::from(ends_write(&event));
+                if let Event::Relieved(connection) = &event {
+                    self.congested.retain(|congested| congested != connection);
+                }
                 Some(Input::Event(event))
             }
             // Nobody waits for a message any more.
@@ -395,6 +434,10 @@ impl Shell {
             Inbound::JobLost => {
                 self.under_way -= 1;
                 Some(Input::JobLost)
+            }
+            Inbound::AwaitTables(done) => {
+                self.awaits_tables = Some(done);
+                None
             }
         }
     }

@@ -21,8 +21,10 @@ use crate::remoting::{ReplySlot, Unsent};
 
 /// A turn with more requests is busy.
 const REQUESTS_MAX: usize = 2;
-/// And so is one with more answers.
-const ANSWERS_MAX: usize = 4;
+/// The same while they come from a few connections: as few writes carry all answers.
+const REQUESTS_OF_FEW_MAX: usize = 32;
+/// And so is one that gives so many answers more than it has requests.
+const MORE_ANSWERS_MAX: usize = 3;
 
 /// While a write of the log takes longer, other brokers miss this thread.
 const SLOW_WRITE: Duration = Duration::from_millis(10);
@@ -36,14 +38,20 @@ pub(super) struct Quiet {
     /// The disk was slow a moment ago, and may be so again.
     wary_until: Duration,
     answers: Vec<Unsent>,
+    answers_max: usize,
     /// What has come of reads: the machine hears of it in the same turn.
     news: VecDeque<Event>,
 }
 
 impl Quiet {
     /// A turn begins.
-    pub(super) fn begin(&mut self, requests: usize) {
-        self.is_quiet = requests <= REQUESTS_MAX;
+    pub(super) fn begin(&mut self, requests: usize, is_crowded: bool) {
+        self.is_quiet = requests <= if is_crowded { REQUESTS_MAX } else { REQUESTS_OF_FEW_MAX };
+        self.answers_max = requests.max(1) + MORE_ANSWERS_MAX;
+    }
+
+    pub(super) fn is_quiet(&self) -> bool {
+        self.is_quiet
     }
 
     /// Whether the log may be written while no other thread serves the sockets.
@@ -64,6 +72,11 @@ impl Quiet {
         self.answers.drain(..).for_each(Unsent::send);
     }
 
+    /// The machine is to hear it before the turn is over.
+    pub(super) fn tell(&mut self, event: Event) {
+        self.news.push_back(event);
+    }
+
     /// What the machine is to hear before the turn is over.
     pub(super) fn news(&mut self) -> Option<Event> {
         self.news.pop_front()
@@ -71,7 +84,7 @@ impl Quiet {
 
     fn keep(&mut self, answer: Unsent) {
         self.answers.push(answer);
-        if self.answers.len() > ANSWERS_MAX {
+        if self.answers.len() > self.answers_max {
             // Their connections' tasks write them, at once.
             self.is_quiet = false;
             self.answers.clear();
@@ -115,7 +128,7 @@ mod tests {
     fn a_slow_disk_is_not_written_alone_for_a_while() {
         let (millis, mut quiet) = (Duration::from_millis, Quiet::default());
         let mut check = |requests: usize, wrote: (u64, u64), expected: [bool; 2]| {
-            quiet.begin(requests);
+            quiet.begin(requests, true);
             quiet.wrote(millis(wrote.0), millis(wrote.1));
             assert_eq!(
                 [11_000, 12_000].map(|now| quiet.may_write_alone(millis(now))),

@@ -1,5 +1,7 @@
 //! What links and the container are told of this broker's log.
 
+use tokio::sync::watch;
+
 use super::Shell;
 use crate::broker::core::Core;
 use crate::broker::machine::Machine;
@@ -31,8 +33,11 @@ impl Shell {
 
     /// Tells links how far the log is, when that has changed, and the container whether there is one to its leader.
     pub(super) fn publish(&mut self, machine: &Machine) {
-        let follows = machine.core.follows();
-        self.parts.follows.send_if_modified(|known| std::mem::replace(known, follows) != follows);
+        let tell = |to: &watch::Sender<bool>, is| to.send_if_modified(|known| std::mem::replace(known, is) != is);
+        tell(&self.parts.follows, machine.core.follows());
+        let Core { leadership, schedule, .. } = &machine.core;
+        let acts = leadership.part.is_acting() || *self.parts.acts.borrow() && !schedule.delays.is_idle();
+        tell(&self.parts.acts, acts);
         let state = machine.log_state();
         if state != self.published {
             self.published = state.clone();

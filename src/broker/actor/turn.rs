@@ -6,6 +6,9 @@
 /// Requests of one turn: half a millisecond at 4 us each, and still worth one write to the log. With 512, turns of 7 ms were seen.
 pub(super) const TURN_REQUESTS: usize = 128;
 
+/// Bytes of requests that are written together: their records are still in the processor's cache when the kernel copies them.
+pub(super) const TURN_BYTES: usize = 256 << 10;
+
 /// The turn of one broker.
 #[derive(Debug, Default)]
 pub(super) struct Turn {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::journal::Step;
 use super::table::{History, Table};
-use crate::ordered::OrderedMap;
+use crate::ordered::{CollectMap, OrderedMap};
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::group::{SubscriptionGroupConfig, SubscriptionGroupTable};
 use crate::protocol::ids::Millis;
@@ -118,7 +118,7 @@ impl Groups {
     }
 
     fn plain_table(&self) -> BTreeMap<String, SubscriptionGroupConfig> {
-        self.table.iter().map(|(name, group)| (name.to_string(), (**group).clone())).collect()
+        self.table.iter().map(|(name, group)| (name.to_string(), (**group).clone())).collect_map()
     }
 
     /// A group with its interned name.
@@ -177,21 +177,13 @@ impl Groups {
     /// Takes over what a slave has of a newer version of this table: this master has lost it. Nothing is deleted. Returns how many groups differ.
     pub fn raise(&mut self, slave: SubscriptionGroupTable) -> usize {
         let SubscriptionGroupTable { data_version, forbidden_table, subscription_group_table } = slave;
-        if data_version <= self.history.version {
-            return 0;
+        let insert = |name, group| self.table.insert(name, group);
+        let raised =
+            self.history.raise((data_version, subscription_group_table), |group| &mut group.group_name, insert);
+        if raised.is_some() {
+            self.forbidden.extend(forbidden_table);
         }
-        let mut raised = 0;
-        for (name, mut group) in subscription_group_table {
-            group.group_name.clone_from(&name);
-            if self.table.get(name.as_str()).is_none_or(|own| **own != group) {
-                self.table.insert(name.into(), Arc::new(group));
-                raised += 1;
-            }
-        }
-        self.forbidden.extend(forbidden_table);
-        self.history.version = data_version;
-        self.history.changes.mark();
-        raised
+        raised.unwrap_or(0)
     }
 
     /// Whether there is one besides those that every broker has.

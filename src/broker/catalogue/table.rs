@@ -1,5 +1,6 @@
 //! What the tables of topics and groups have in common: a version, a file, and changes that a DLedger group commits (`broker/raft/tables.rs`).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::journal::{Journal, Step};
@@ -29,6 +30,28 @@ impl<V: Clone> History<V> {
     #[must_use]
     pub fn of(version: DataVersion) -> History<V> {
         History { version, ..History::default() }
+    }
+
+    /// Takes over the entries of a slave's table, if its version is newer, and returns how many differ. `name_of` is where an entry repeats
+    /// its name; `insert` returns what it replaces.
+    pub fn raise<C: PartialEq>(
+        &mut self,
+        (version, entries): (DataVersion, BTreeMap<String, C>),
+        name_of: fn(&mut C) -> &mut String,
+        mut insert: impl FnMut(Arc<str>, Arc<C>) -> Option<Arc<C>>,
+    ) -> Option<usize> {
+        if version <= self.version {
+            return None;
+        }
+        let mut raised = 0;
+        for (name, mut entry) in entries {
+            name_of(&mut entry).clone_from(&name);
+            let entry = Arc::new(entry);
+            raised += usize::from(insert(name.into(), Arc::clone(&entry)) != Some(entry));
+        }
+        self.version = version;
+        self.changes.mark();
+        Some(raised)
     }
 }
 

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::journal::Step;
 use super::table::{History, Table};
 use crate::config::{Broker, Role};
-use crate::ordered::OrderedMap;
+use crate::ordered::{CollectMap, OrderedMap, Sorting};
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::topic::{TopicConfig, TopicConfigTable};
 use crate::protocol::ids::Millis;
@@ -95,7 +95,7 @@ impl Topics {
         let state_version = if self.history.journal.is_kept() { 0 } else { self.history.version.state_version };
         TopicConfigTable {
             data_version: DataVersion { state_version, ..self.history.version },
-            topic_config_table: self.table.iter().map(|(name, topic)| (name.to_string(), visible(topic))).collect(),
+            topic_config_table: self.table.iter().map(|(name, topic)| (name.to_string(), visible(topic))).collect_map(),
         }
     }
 
@@ -108,7 +108,7 @@ impl Topics {
     /// All topics by name.
     pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<TopicConfig>)> {
         let mut topics: Vec<_> = self.table.iter().collect();
-        topics.sort_unstable_by_key(|(name, _)| *name);
+        topics.order_by_key(|(name, _)| *name);
         topics.into_iter()
     }
 
@@ -263,21 +263,10 @@ impl Topics {
 
     /// Takes over what a slave has of a newer version of this table: this master has lost it. Nothing is deleted. Returns how many topics differ.
     pub fn raise(&mut self, version: DataVersion, topics: BTreeMap<String, TopicConfig>) -> usize {
-        if version <= self.history.version {
-            return 0;
-        }
-        let mut raised = 0;
-        for (name, mut topic) in topics {
-            topic.topic_name.clone_from(&name);
-            if self.table.get(name.as_str()).is_none_or(|own| **own != topic) {
-                self.table.insert(name.into(), Arc::new(topic));
-                raised += 1;
-            }
-        }
-        self.history.version = version;
-        self.history.changes.mark();
-        self.announced = false;
-        raised
+        let insert = |name, topic| self.table.insert(name, topic);
+        let raised = self.history.raise((version, topics), |topic| &mut topic.topic_name, insert);
+        self.announced &= raised.is_none();
+        raised.unwrap_or(0)
     }
 
     /// The table is that of the master of this epoch: NameServers prefer it to that of an earlier one.
@@ -335,7 +324,7 @@ impl Table for Topics {
         let topics = self.settled().into_iter();
         json::to_java(&TopicsFile {
             data_version: self.history.version,
-            topic_config_table: topics.map(|(name, topic)| (name.to_string(), (**topic).clone())).collect(),
+            topic_config_table: topics.map(|(name, topic)| (name.to_string(), (**topic).clone())).collect_map(),
         })
     }
 
@@ -362,7 +351,7 @@ pub struct NewTopic<'a> {
     pub sys_flag: i32,
 }
 
-/// The topics every Java 5.5.0 broker makes at start (`TopicConfigManager.init`; reference/store.md 7.7).
+/// The topics every Java 5.5.0 broker makes at start (`TopicConfigManager.init`).
 fn system_topics(config: &Broker) -> Vec<TopicConfig> {
     let topic = |name: &str, queues: i32, perm: i32| TopicConfig {
         topic_name: name.to_owned(),

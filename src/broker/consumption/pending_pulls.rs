@@ -8,8 +8,10 @@
 //!
 //! The number of held pulls is limited; one more is answered at once, and the client asks again.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::sync::Arc;
+
+use hashbrown::HashMap;
 
 use crate::ordered::OrderedMap;
 use crate::protocol::filter::TagFilter;

@@ -43,6 +43,11 @@ impl Lease {
         now < self.until || !self.elects_unclean && electable.all(has_promised)
     }
 
+    /// Whether every promise has run out, also one whose answer is still on its way.
+    pub fn has_no_promises(&self, now: Moment) -> bool {
+        now >= relied(self.asked, PROMISE_MILLIS)
+    }
+
     pub fn next_question(&self) -> Moment {
         self.until.plus(-ASK_BEFORE_MILLIS).max(self.asked.plus(ASK_EVERY_MILLIS))
     }
@@ -64,6 +69,14 @@ fn relied(sent: Moment, millis: i64) -> Moment {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_promise_that_was_asked_for_may_count_until_it_would_have_run_out() {
+        let mut lease = Lease::default();
+        assert!(lease.asks(Moment(5_000)) && !lease.has_no_promises(Moment(5_899)));
+        lease.promised(BrokerId(2), Moment(5_000));
+        assert!(lease.has_no_promises(Moment(5_900)) && !lease.holds(Moment(5_900), [BrokerId(2)].into_iter()));
+    }
 
     #[test]
     fn after_its_lease_a_master_needs_the_promise_of_all_who_could_be_elected() {

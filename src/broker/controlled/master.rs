@@ -88,6 +88,11 @@ impl Master {
         self.phase == Phase::Leading && self.resigns_at.is_none() && self.lease.holds(now, self.set.electable())
     }
 
+    /// Whether no promise of the past binds anybody: earlier masters write no more, and this one needs none.
+    pub fn releases_promises(&self, now: Moment) -> bool {
+        self.may_write(now) && self.lease.has_no_promises(now)
+    }
+
     pub fn greeted(&mut self, slave: BrokerId, address: &str) {
         if self.addresses.len() < ADDRESSES_MAX || self.addresses.contains_key(&slave) {
             self.addresses.insert(slave, address.to_owned());
@@ -133,8 +138,14 @@ impl Master {
         for slave in self.set.electable() {
             if let Some(address) = self.addresses.get(&slave) {
                 let mut command = request(code::EXCHANGE_BROKER_HA_INFO);
-                ReplicaGreeting { broker_id: self.me, master_epoch: self.term.0, address: None, promise: true }
-                    .encode(&mut command.ext);
+                ReplicaGreeting {
+                    broker_id: self.me,
+                    master_epoch: self.term.0,
+                    address: None,
+                    promise: true,
+                    releases: false,
+                }
+                .encode(&mut command.ext);
                 effects.push(Effect::Call(address.clone(), command, Question::Promise(self.term, slave, now)));
             } else if self.set.keeps_up(now, slave) {
                 // A Java slave promises nothing: that it still copies is all there is to know.

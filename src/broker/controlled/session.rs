@@ -88,6 +88,8 @@ pub(super) struct Session {
     configured: usize,
     /// When each has last answered a heartbeat, or its connection was given up.
     heard: Vec<Moment>,
+    /// Who owes the answer to the last heartbeat, and is left out once: a master that hears nothing would else put off its own replacement.
+    owes: Vec<bool>,
     leader: Option<usize>,
     /// Who was last asked for the leader.
     asked: usize,
@@ -125,6 +127,7 @@ impl Session {
             controllers: mode.controllers.iter().map(|address| address.as_str().into()).collect(),
             configured: mode.controllers.len(),
             heard: vec![now; mode.controllers.len() + 1],
+            owes: vec![false; mode.controllers.len() + 1],
             leader: None,
             asked: 0,
             is_java: false,
@@ -163,6 +166,7 @@ impl Session {
     /// There is news: the next heartbeat fetches it now.
     pub fn hurry(&mut self, now: Moment) {
         self.beat_at = now;
+        self.owes.fill(false);
     }
 
     pub fn next_deadline(&self) -> Option<Moment> {
@@ -203,6 +207,10 @@ impl Session {
         .encode(&mut command.ext);
         report.encode(&mut command.ext);
         for (index, address) in self.controllers.iter().enumerate() {
+            if std::mem::take(&mut self.owes[index]) && report == self.reported {
+                continue;
+            }
+            self.owes[index] = true;
             let is_silent = now.since(self.heard[index]) > self.timeout;
             if is_silent {
                 self.heard[index] = now;
@@ -287,6 +295,7 @@ impl Session {
         if answer.is_some() {
             self.heard[from] = now.steady;
         }
+        self.owes[from] = false;
         if answer.as_ref().is_some_and(is_unknown) && self.enrolment == Enrolment::Done {
             return self.apply_again(now);
         }

@@ -27,12 +27,15 @@ mod tests;
 
 use super::action::{Action, RequestId};
 use super::catalogue::Catalogue;
-use super::consumption::offsets::ConsumerOffsets;
+use super::consumption::leases::InFlight;
+use super::consumption::offsets::{ConsumerOffsets, TopicGroup};
 use super::event::Event;
 use super::stats::Stats;
 use super::turn::Turn;
+use crate::ordered::OrderedMap;
 use crate::protocol::command::Command;
-use crate::protocol::ids::Moment;
+use crate::protocol::ids::{Moment, QueueId};
+use crate::store::LITE_QUEUE;
 
 pub(super) use entry::{arrived, closed, found, housekeeping, is_meant, request, upkeep};
 pub(super) use settings::route;
@@ -48,6 +51,13 @@ pub struct Lite {
 }
 
 impl Lite {
+    /// What a group holds of a lite topic.
+    pub(super) fn in_flight(&self, pair: &TopicGroup) -> Option<OrderedMap<QueueId, InFlight>> {
+        let lease = self.leases.get(pair)?;
+        let held = InFlight { oldest: lease.position(), messages: lease.held.len() as i64, next: lease.end };
+        Some([(LITE_QUEUE, held)].into())
+    }
+
     /// When a poll or a lease is over; at once after a hint that came late in a turn.
     pub(super) fn next_deadline(&self) -> Option<Moment> {
         if !self.subscriptions.roused.is_empty() {

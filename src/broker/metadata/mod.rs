@@ -8,7 +8,7 @@
 //! ```
 //!
 //! A master of ours is watched (watch.rs): it holds a question until one of its tables is another one than the slave has, so the slave
-//! has it a moment later; and a SYNC_MASTER answers whoever creates a topic or group when its slaves have it (answers/copies.rs).
+//! has it a moment later; and a SYNC_MASTER answers whoever creates a topic or group when its slaves have it on disk (answers/copies.rs).
 //!
 //! A Java master is polled: each table is asked for at once when the master is found or comes back, then every second, and a second later
 //! for each 64 KiB of its last answer, at most every minute (Java: always every minute). Topics and groups are asked for with a page of one entry, which carries the version of the table; all

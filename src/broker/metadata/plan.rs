@@ -157,6 +157,15 @@ impl Plan {
         }
     }
 
+    /// The slave has acted for its master, and dropped the offsets that came meanwhile.
+    pub(super) fn has_acted(&mut self, now: Duration) {
+        for table in [Table::ConsumerOffsets, Table::DelayOffsets] {
+            if let Some(progress) = self.progress.get_mut(&table) {
+                progress.due = now;
+            }
+        }
+    }
+
     /// What to ask for now; the answer is given to [`Plan::answered`] before the next question.
     pub(super) fn next(&self, now: Duration) -> Option<(Table, Command)> {
         let due = self.progress.iter().find(|(_, progress)| progress.due <= now);

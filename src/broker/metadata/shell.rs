@@ -13,7 +13,7 @@ use crate::broker::actor::Inbound;
 use crate::broker::event::Event;
 use crate::config::Broker;
 use crate::env::Clock;
-use crate::env::mailbox::Sender;
+use crate::env::mailbox::{Sender, oneshot};
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{BrokerId, BrokerIdentity};
@@ -33,6 +33,8 @@ pub(in crate::broker) struct Follower {
     upstream: watch::Receiver<Upstream>,
     /// Whether the log is copied too.
     log: watch::Receiver<LogState>,
+    /// Whether the slave acts for its master.
+    acts: watch::Receiver<bool>,
     results: Sender<Inbound>,
     clock: Arc<dyn Clock>,
     /// The slave's own address; a NameServer may name it as master for a moment after the slave has changed its id.
@@ -45,12 +47,12 @@ impl Follower {
     pub(in crate::broker) fn new(
         (config, id): (&Broker, BrokerId),
         (client, upstream, log): (Client, watch::Receiver<Upstream>, watch::Receiver<LogState>),
-        results: Sender<Inbound>,
+        (acts, results): (watch::Receiver<bool>, Sender<Inbound>),
         clock: Arc<dyn Clock>,
     ) -> Follower {
         let own = config.client_endpoint();
         let owner = BrokerIdentity { id, ..config.identity.clone() }.to_string().into();
-        Follower { client, upstream, log, results, clock, own, id, owner }
+        Follower { client, upstream, log, acts, results, clock, own, id, owner }
     }
 
     pub(in crate::broker) async fn run(mut self) {
@@ -86,12 +88,20 @@ impl Follower {
         }
     }
 
+    /// Waits until the topics and groups that the actor was given are on disk; false when it has ended.
+    async fn tables_saved(&self) -> bool {
+        let (done, saved) = oneshot::channel();
+        self.results.send(Inbound::AwaitTables(done)).await.is_ok() && saved.await.is_ok()
+    }
+
     /// Asks one master for its tables; ends with the actor.
     async fn follow(&self, master: Option<&str>) {
         let Some(master) = master else { return std::future::pending().await };
         let id = self.log.borrow().controlled.map_or(self.id, |controlled| controlled.id);
         let mut plan = Plan::new(id, self.clock.monotonic());
         let (mut watch, mut log, mut lost) = (None, self.log.clone(), 0);
+        let (mut acts, mut has_unsaved) = (self.acts.clone(), false);
+        acts.mark_unchanged();
         loop {
             if log.wait_for(|log| is_copied(log, lost)).await.is_err() {
                 return;
@@ -99,6 +109,10 @@ impl Follower {
             let now = self.clock.monotonic();
             let Some((table, question)) = plan.next(now) else {
                 if watch.is_none() {
+                    // The question confirms them, and the master acknowledges a new topic on that word.
+                    if std::mem::take(&mut has_unsaved) && !self.tables_saved().await {
+                        return;
+                    }
                     let held = |question| Box::pin(self.client.call(master, question, WAIT + ANSWER_TIMEOUT));
                     watch = plan.watch(now).map(held);
                 }
@@ -109,6 +123,9 @@ impl Follower {
                         lost = heard_before(&answer, &log, lost);
                         plan.watched(self.clock.monotonic(), answer.ok());
                     }
+                    Ok(()) = acts.changed() => if !*acts.borrow() {
+                        plan.has_acted(self.clock.monotonic());
+                    },
                     () = tokio::time::sleep(next_due.saturating_sub(now)) => {}
                 }
                 continue;
@@ -119,6 +136,7 @@ impl Follower {
             match plan.answered(self.clock.monotonic(), table, answer) {
                 Outcome::Goes => {}
                 Outcome::Fetched(fetched) => {
+                    has_unsaved |= matches!(fetched, Fetched::Topics(_) | Fetched::Groups(_));
                     if self.results.send(Inbound::Event(Event::Fetched(fetched))).await.is_err() {
                         return;
                     }

@@ -276,6 +276,9 @@ fn a_slave_that_watches_fetches_what_has_changed() {
     assert_eq!(watch(&mut plan, &mut master, &|master| master.0.commit("T0001", "g", 1)), [Table::ConsumerOffsets]);
     assert_eq!(watch(&mut plan, &mut master, &|master| master.0.pass(10_000)), []);
     assert_eq!(plan.next_table_due(), Duration::from_secs(61), "tables are asked for once a minute besides");
+    plan.has_acted(Duration::from_secs(5));
+    let again = round(&mut plan, 5, |question| Ok(master.answer(question)));
+    assert!(matches!(again[..], [Fetched::ConsumerOffsets(_), Fetched::DelayOffsets(_)]), "{again:?}");
     // A master of Java's does not know the question: back to asking.
     let unknown = Command { code: crate::protocol::codes::response::REQUEST_CODE_NOT_SUPPORTED, ..Command::default() };
     plan.watched(Duration::from_secs(5), Some(unknown));

@@ -177,6 +177,16 @@ impl Pops {
         }
     }
 
+    /// While a peer does not take its answers, its pops leave the messages to others.
+    pub fn set_congested(&mut self, connection: ConnectionId, is_congested: bool) {
+        let Some(Tenure { congested, polls, .. }) = self.tenure.as_deref_mut() else { return };
+        if is_congested {
+            congested.insert(connection, ());
+        } else if congested.remove(&connection).is_some() {
+            polls.pairs_with(&|poll| poll.connection == connection).iter().for_each(|pair| polls.wake(pair));
+        }
+    }
+
     /// Forgets groups that have stopped polling.
     pub fn housekeeping(&mut self) {
         if let Some(tenure) = &mut self.tenure {
@@ -195,6 +205,10 @@ impl Pops {
     /// What is in memory does not count any more.
     pub fn end_tenure(&mut self, turn: &Turn, actions: &mut Vec<Action>) {
         self.stopping(turn, actions);
+        if self.tenure.as_ref().is_some_and(|tenure| !tenure.writes && !tenure.leases.checkpoints().is_empty()) {
+            tracing::warn!(broker = %turn.identity,
+                "acts no more while popped messages are in flight: later ones that were acknowledged here may come again");
+        }
         let unwritten = self.tenure.take().into_iter().flat_map(|tenure| tenure.journal.answers);
         actions.extend(unwritten.map(|(to, _)| Action::Reply { to, response: not_loaded().to_response() }));
     }

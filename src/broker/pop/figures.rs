@@ -12,6 +12,8 @@ pub struct PopFigures {
     pub overdue: usize,
     /// For how many milliseconds the oldest of them is.
     pub overdue_millis: u64,
+    /// Offsets that are committed when their checkpoints are safe in the log.
+    pub uncommitted: usize,
 }
 
 impl Pops {
@@ -28,6 +30,7 @@ impl Pops {
         let oldest = tenure.leases.expired().next().and_then(|id| tenure.leases.get(id));
         Some(PopFigures {
             checkpoints: tenure.leases.checkpoints().len(),
+            uncommitted: tenure.commits.waiting(),
             overdue: tenure.leases.expired().count(),
             overdue_millis: oldest
                 .map_or(0, |checkpoint| now.since(checkpoint.stamp.visible_at()).max(0).unsigned_abs()),

@@ -164,6 +164,10 @@ impl Tenure {
             if !has_room && !is_overdue {
                 continue;
             }
+            if poll.kind == Kind::Pop && self.congested.contains_key(&poll.connection) {
+                over.extend(is_overdue.then_some(poll.to));
+                continue;
+            }
             let mut stops: Vec<usize> = (0..shared).filter(|stop| read.supplies[*stop].serves(poll)).collect();
             if poll.kind != Kind::Pop {
                 // It leaves the messages to the others, so it reads supplies of its own.

@@ -86,6 +86,8 @@ pub(super) struct Polls {
     /// Who reads a topic or a retry topic.
     readers: OrderedMap<Arc<str>, Vec<TopicGroup>>,
     deadlines: OrderedMap<(Moment, RequestId), TopicGroup>,
+    /// How many each peer has.
+    by_connection: OrderedMap<ConnectionId, usize>,
     /// Those to look at.
     woken: VecDeque<TopicGroup>,
     is_woken: OrderedMap<TopicGroup, ()>,
@@ -97,6 +99,10 @@ impl Polls {
     /// Polls whose time is not over.
     pub fn len(&self) -> usize {
         self.deadlines.len()
+    }
+
+    pub fn of_connection(&self, connection: ConnectionId) -> usize {
+        self.by_connection.get(&connection).copied().unwrap_or_default()
     }
 
     pub fn get(&self, pair: &TopicGroup) -> Option<&Subscription> {
@@ -113,6 +119,7 @@ impl Polls {
 
     pub fn add(&mut self, pair: &TopicGroup, poll: Poll) {
         self.deadlines.insert((poll.until, poll.to), pair.clone());
+        *self.by_connection.entry(poll.connection).or_default() += 1;
         let subscription = self.subscriptions.entry(pair.clone()).or_insert_with(|| {
             let retry_topics =
                 [Source::RetryV1, Source::RetryV2].map(|source| source.topic(&pair.topic, &pair.group).into());
@@ -135,6 +142,7 @@ impl Polls {
             let is_wanted = wanted(poll);
             if is_wanted {
                 self.deadlines.remove(&(poll.until, poll.to));
+                *self.by_connection.entry(poll.connection).or_default() -= 1;
                 taken.push(Arc::clone(poll));
             }
             !is_wanted
@@ -144,14 +152,18 @@ impl Polls {
 
     /// The same of all groups.
     pub fn take_all(&mut self, wanted: &dyn Fn(&Poll) -> bool) -> Vec<Arc<Poll>> {
-        let has_some = |pair: &&TopicGroup| self.of(pair).any(|poll| wanted(poll));
-        let pairs: Vec<_> = self.subscriptions.keys().filter(has_some).cloned().collect();
-        pairs.iter().flat_map(|pair| self.take(pair, wanted)).collect()
+        self.pairs_with(wanted).iter().flat_map(|pair| self.take(pair, wanted)).collect()
+    }
+
+    /// The groups and topics that have such a poll.
+    pub fn pairs_with(&self, wanted: &dyn Fn(&Poll) -> bool) -> Vec<TopicGroup> {
+        self.subscriptions.keys().filter(|pair| self.of(pair).any(|poll| wanted(poll))).cloned().collect()
     }
 
     /// Forgets groups that do not poll now.
     pub fn forget_idle(&mut self) {
         self.subscriptions.retain(|_, known| !known.waiting.is_empty() || known.reading != Reading::No);
+        self.by_connection.retain(|_, polls| *polls > 0);
         self.readers.retain(|_, pairs| {
             pairs.retain(|pair| self.subscriptions.contains_key(pair));
             !pairs.is_empty()

@@ -29,6 +29,9 @@ use crate::protocol::sys_flag::perm;
 /// A poll is not held longer than this, whatever the client asks for.
 const HOLD_MILLIS_MAX: i64 = 120_000;
 
+/// Polls that one connection may have. Nothing is read of one with `remoting::Limits::inflight_per_connection` requests, and so no ack.
+const CONNECTION_POLLS_MAX: usize = 15_000;
+
 /// A pop that comes so long after its time is over gets nothing: its client has probably given up (Java: `isTimeoutTooMuch`).
 const LATE_MILLIS: i64 = 500;
 
@@ -72,6 +75,7 @@ impl Tenure {
         let left = header.poll_time.saturating_sub(age);
         let options = &cx.turn.config.pop;
         let is_full = self.polls.len() >= options.polls_in_all
+            || self.polls.of_connection(client.connection) >= CONNECTION_POLLS_MAX
             || self.polls.of(&pair).filter(|other| other.queue == queue).count() >= options.polls_per_queue;
         let poll = Poll {
             to,

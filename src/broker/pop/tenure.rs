@@ -8,7 +8,9 @@ use super::revival::Revival;
 use super::{Context, Found, Notice, Progress};
 use crate::broker::consumption::leases::Leases;
 use crate::broker::consumption::leases::commits::{self, Commits};
+use crate::ordered::OrderedMap;
 use crate::protocol::ids::{Millis, Moment};
+use crate::remoting::ConnectionId;
 use crate::store::Arrival;
 
 /// From one round of commits to the next.
@@ -29,6 +31,8 @@ pub(super) struct Tenure {
     pub is_stopping: bool,
     pub leases: Leases,
     pub polls: Polls,
+    /// Peers that do not take their answers now.
+    pub congested: OrderedMap<ConnectionId, ()>,
     pub log: ReviveLog,
     pub journal: Journal,
     pub commits: Commits,
@@ -47,6 +51,7 @@ impl Tenure {
             is_stopping: false,
             leases: Leases::default(),
             polls: Polls::default(),
+            congested: OrderedMap::new(),
             log: ReviveLog::new(cx.turn),
             journal: Journal::default(),
             commits: Commits::default(),

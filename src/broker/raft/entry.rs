@@ -140,7 +140,10 @@ impl Core {
         if !has_led {
             return;
         }
-        tracing::warn!(broker = %self.turn.identity, %term, "leads no more");
+        match self.leadership.replicas.leaves_at {
+            Some(_) => tracing::info!(broker = %self.turn.identity, %term, "leads no more, as it stops"),
+            None => tracing::warn!(broker = %self.turn.identity, %term, "leads no more"),
+        }
         self.release_waiting(actions);
         self.consumption.offsets.log_changes(false);
         self.pops.end_tenure(&self.turn, actions);

@@ -37,6 +37,7 @@ use crate::broker::catalogue::table::Table as _;
 use crate::broker::catalogue::uncommitted::Pending;
 use crate::broker::core::Core;
 use crate::broker::error::Error;
+use crate::ordered::Sorting;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::record::{BodyCrc, RecordView};
@@ -321,7 +322,7 @@ impl Core {
         let tables = self.catalogue.topics.position().min(self.catalogue.groups.position());
         let mut records = self.records_from(topic_name::DLEDGER_TABLES, tables)?;
         records.extend(self.records_from(topic_name::DLEDGER_OFFSETS, offsets)?);
-        records.sort_unstable();
+        records.order();
         for start in records {
             let Some(record) = self.turn.view.record_at(start, Patience::MayBlock)? else { continue };
             if self.apply_offsets(start, &record) {

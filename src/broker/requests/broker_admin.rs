@@ -43,7 +43,7 @@ impl Core {
         let permission = self.turn.config.requests.permission;
         if !changes.is_empty() {
             self.config_version.next(now, 0);
-            self.turn.config = Arc::new(config);
+            self.turn.reconfigure(Arc::new(config));
             actions.push(Action::Reconfigure { config: Arc::clone(&self.turn.config) });
             // The container dials members whom it does not know yet, and starts this broker with these settings should it fail.
             actions.push(Action::Announce);

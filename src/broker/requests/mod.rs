@@ -19,9 +19,11 @@ mod ha;
 pub mod lock;
 pub(super) mod lookup;
 pub mod offset;
+pub mod plain;
 pub mod pull;
 pub mod query;
 pub mod recall;
+mod receipt;
 pub mod reply;
 mod runtime_info;
 pub mod send;
@@ -40,7 +42,7 @@ use crate::protocol::body::group::SubscriptionGroupConfig;
 use crate::protocol::codes::{own, request, version};
 use crate::protocol::command::Command;
 use crate::protocol::ids::Millis;
-use crate::protocol::requests::Port;
+use crate::protocol::requests::{Needs, Port};
 
 pub use super::answers::{ok, ok_json};
 
@@ -121,6 +123,13 @@ impl Core {
         }
     }
 
+    /// Refuses what needs more than this broker is now.
+    fn check_needs(&self, code: i32, needs: Needs) -> Result<(), Error> {
+        self.check_joining(needs)?;
+        self.check_member(needs)?;
+        self.check_slave(code, needs)
+    }
+
     fn dispatch(
         &mut self,
         now: Millis,
@@ -130,9 +139,7 @@ impl Core {
         actions: &mut Vec<Action>,
     ) -> Result<Outcome, Error> {
         let needs = Port::Broker.terms(command.code).unwrap_or_default().needs;
-        self.check_joining(needs)?;
-        self.check_member(needs)?;
-        self.check_slave(needs)?;
+        self.check_needs(command.code, needs)?;
         let answer = match command.code {
             _ if self.is_early(needs, command) => return later(self.ask_later(to, from, command)),
             request::SEND_MESSAGE | request::SEND_MESSAGE_V2 | request::SEND_BATCH_MESSAGE => {

@@ -6,7 +6,7 @@
 //! held -> arrival or deadline -> Action::Pull once more, not held again
 //! ```
 //! A pull with an SQL92 expression goes on by itself over what it does not want (`broker/consumption/search.rs`).
-//! Rules and the order of the checks: Java's `PullMessageProcessor`; reference/remoting.md 5.4.
+//! Rules and the order of the checks: Java's `PullMessageProcessor`.
 
 use std::sync::Arc;
 
@@ -207,6 +207,8 @@ impl Core {
 
     /// The queue was read and there was nothing for this pull.
     pub(in crate::broker) fn nothing_pulled(&mut self, mut pull: Box<Pull>, read: &Read, actions: &mut Vec<Action>) {
+        // It may have come to a leader that is a follower now, whose queues may seem to end earlier.
+        pull.advice.lags |= self.may_lag();
         let is_at_end = read.status == GetStatus::OffsetOverflowOne;
         if let Some(search) = &mut pull.search
             && read.status == GetStatus::NoMatchedMessage
@@ -410,6 +412,19 @@ mod tests {
         check(true, GetStatus::NoMessageInQueue, 0, (19, 0, 5));
         // Deleted everywhere.
         check(true, GetStatus::OffsetTooSmall, 9, (21, 0, 9));
+    }
+
+    #[test]
+    fn a_pull_that_came_to_a_leader_is_not_sent_back_by_the_follower_that_it_has_become() {
+        let (mut bench, mut actions) = (Bench::new(), Vec::new());
+        let (core, zero) = (&mut bench.machine.core, QueueOffset(0));
+        (core.leadership.log, _) = crate::quorum::testing::alone(bench.now.steady);
+        core.raft_event(bench.now.wall, crate::raft::Event::Broken { reason: String::new() }, &mut Vec::new());
+        let status = GetStatus::NoMessageInQueue;
+        let read = Read { status, next: zero, min: zero, max: zero, messages: Vec::new(), bytes: 0, cold: false };
+        core.nothing_pulled(Box::new(pull(None, false)), &read, &mut actions);
+        let [Action::Reply { response, .. }] = &actions[..] else { panic!("{actions:?}") };
+        assert_eq!((response.code, response.ext.get("nextBeginOffset")), (response::PULL_NOT_FOUND, Some("5")));
     }
 
     #[test]

@@ -70,7 +70,7 @@ impl Core {
             topic,
             queue,
             flag: header.flag,
-            sys_flag: sys_flag_of(&header, &config),
+            sys_flag: sys_flag_of(header.sys_flag, &config),
             born: header.born_timestamp,
             born_host: client.remote,
             store_host: self.turn.store_host(),

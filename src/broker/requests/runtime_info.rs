@@ -1,5 +1,5 @@
 //! GET_BROKER_RUNTIME_INFO (28): the table behind `brokerStatus`, `clusterList` and the dashboard (Java:
-//! `AdminBrokerProcessor.prepareRuntimeInfo`, `StoreStatsService`; reference/ecosystem.md 2.1).
+//! `AdminBrokerProcessor.prepareRuntimeInfo`, `StoreStatsService`).
 //!
 //! All keys of a Java 5.5.0 broker are there. Thread pools that this broker does not have show an empty queue.
 

@@ -4,13 +4,14 @@
 //! header -> checks (permission, name, topic or its creation, queue) -> message or batch -> Action::Append
 //!        -> appended -> answered at once, or when flushed (SYNC_FLUSH and WAIT)
 //! ```
-//! Rules: Java's `SendMessageProcessor` and `AbstractSendMessageProcessor`; reference/remoting.md 4.6.
+//! Rules: Java's `SendMessageProcessor` and `AbstractSendMessageProcessor`. Sends that need none of its special cases take a shorter way (plain.rs).
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use smallvec::{SmallVec, smallvec};
 
+use super::receipt::{Receipt, Whereabouts};
 use crate::broker::action::{Action, AfterAppend, RequestId};
 use crate::broker::answers::waiters::Goal;
 use crate::broker::answers::{After, Answer};
@@ -18,15 +19,13 @@ use crate::broker::catalogue::topics::NewTopic;
 use crate::broker::core::{Client, Core};
 use crate::broker::error::Error;
 use crate::broker::schedule::timer;
-use crate::broker::stats::MessageKind;
+use crate::broker::stats::{MessageKind, Stats};
 use crate::broker::transactions::Prepared;
 use crate::protocol::batch;
 use crate::protocol::body::topic::TopicConfig;
-use crate::protocol::codes::response;
-use crate::protocol::command::{Command, ExtFields};
-use crate::protocol::headers::send::{SendRequest, SendResponse};
+use crate::protocol::command::Command;
+use crate::protocol::headers::send::SendRequest;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId};
-use crate::protocol::message_id;
 use crate::protocol::properties::{self, Directives, key};
 use crate::protocol::short_text::ShortText;
 use crate::protocol::sys_flag::{self, perm};
@@ -46,15 +45,8 @@ pub struct Sent {
     /// `message_type` of the metrics.
     pub kind: MessageKind,
     /// The transaction that it begins.
-    half: Option<Box<Prepared>>,
-    /// The queue the producer is told.
-    queue: QueueId,
-    /// UNIQ_KEY; none for a batch.
-    unique_key: Option<ShortText>,
-    /// Of a timer.
-    recall_handle: Option<Box<str>>,
-    /// The fields of the request, which nobody needs any more: memory for those of the answer.
-    spent: ExtFields,
+    half: Option<Prepared>,
+    receipt: Receipt,
     /// What the answer waits for.
     goal: Goal,
 }
@@ -76,8 +68,8 @@ impl Core {
         } else {
             self.single(now, &header, to, client, command, topic, &config)?
         };
-        sent.spent = std::mem::take(&mut command.ext);
-        actions.push(Action::Append { messages, then: AfterAppend::Send(sent) });
+        sent.receipt.spent = std::mem::take(&mut command.ext);
+        actions.push(Action::Append { messages, then: AfterAppend::Send(Box::new(sent)) });
         Ok(())
     }
 
@@ -176,7 +168,7 @@ impl Core {
             topic,
             queue,
             flag: header.flag,
-            sys_flag: sys_flag_of(header, config),
+            sys_flag: sys_flag_of(header.sys_flag, config),
             born: header.born_timestamp,
             born_host: client.remote,
             store_host: self.turn.store_host(),
@@ -190,32 +182,14 @@ impl Core {
         let half =
             is_half.then(|| self.transactions.prepare(&self.turn, header.producer_group, &mut message)).transpose()?;
         let topic = Arc::clone(&message.topic);
-        let sent = Sent {
-            to,
-            topic,
-            kind,
-            half,
-            queue: asked,
-            unique_key: Some(unique_key),
-            recall_handle,
-            spent: ExtFields::default(),
-            goal,
-        };
+        let receipt = Receipt { recall_handle, ..Receipt::new(asked, Some(unique_key)) };
+        let sent = Sent { to, topic, kind, half, receipt, goal };
         Ok((Append { messages: smallvec![message] }, sent))
-    }
-
-    /// What the broker adds to the properties of every message.
-    fn properties_of_broker(&self) -> [(&'static str, &str); 3] {
-        [
-            (key::MSG_REGION, &self.turn.config.requests.region_id),
-            (key::TRACE_SWITCH, if self.turn.config.requests.trace_on { "true" } else { "false" }),
-            (key::CLUSTER, &self.turn.identity.cluster),
-        ]
     }
 
     /// Just as much room as most messages need: what is left over would cost an allocation when the text becomes shared bytes.
     fn with_room_for_brokers(&self, given: &str) -> String {
-        let added: usize = self.properties_of_broker().iter().map(|(name, value)| name.len() + value.len() + 2).sum();
+        let added = self.turn.own_properties().len();
         let separator = usize::from(!given.is_empty() && !given.ends_with('\u{2}'));
         let mut properties = String::with_capacity(given.len() + separator + added);
         properties.push_str(given);
@@ -227,9 +201,10 @@ impl Core {
         if given.has_broker_properties {
             Directives::OF_BROKERS.iter().for_each(|name| properties::remove(properties, name));
         }
-        for (name, value) in self.properties_of_broker() {
-            properties::append(properties, name, value);
+        if !properties.is_empty() && !properties.ends_with('\u{2}') {
+            properties.push('\u{2}');
         }
+        properties.push_str(self.turn.own_properties());
         match given.unique_key {
             Some(unique) => unique.into(),
             None => {
@@ -296,7 +271,7 @@ impl Core {
         }
         let queue = if header.queue_id.0 < 0 { self.next_queue(config.write_queue_nums) } else { header.queue_id };
         let body = command.body.to_bytes();
-        let sys_flag = sys_flag_of(header, config);
+        let sys_flag = sys_flag_of(header.sys_flag, config);
         let mut messages = SmallVec::new();
         for element in batch::messages(&body) {
             let element = element.map_err(|error| Error::MessageIllegal { reason: error.to_string() })?;
@@ -319,18 +294,7 @@ impl Core {
         }
         let shared = header.properties.unwrap_or_default();
         let goal = self.goal(Directives::of(shared).waits_for_store)?;
-        let kind = MessageKind::Normal;
-        let sent = Sent {
-            to,
-            topic,
-            kind,
-            half: None,
-            recall_handle: None,
-            queue,
-            unique_key: None,
-            spent: ExtFields::default(),
-            goal,
-        };
+        let sent = Sent { to, topic, kind: MessageKind::Normal, half: None, receipt: Receipt::new(queue, None), goal };
         Ok((Append { messages }, sent))
     }
 
@@ -338,56 +302,27 @@ impl Core {
     pub(in crate::broker) fn sent(
         &mut self,
         took: Duration,
-        mut sent: Sent,
+        mut sent: Box<Sent>,
         result: Result<Appended, Error>,
         actions: &mut Vec<Action>,
     ) {
         let to = sent.to;
         let appended = match result {
             Ok(appended) => appended,
-            Err(error) => {
-                self.stats.put_failed += 1;
-                actions.push(Action::Reply { to, response: error.to_response() });
-                return;
-            }
+            Err(error) => return actions.push(not_stored(&mut self.stats, to, &error)),
         };
         if let Some(half) = sent.half.take() {
-            self.transactions.prepared(&self.turn, *half, &appended);
+            self.transactions.prepared(&self.turn, half, &appended);
         }
         // As in Java, what goes to a retry or dead letter topic at once has no part in `rocketmq_messages_in_total`.
         let again = topic_name::is_retry(&sent.topic) || topic_name::is_dlq(&sent.topic);
         self.count_put(&sent.topic, Some(sent.kind).filter(|_| !again), &appended);
-        let goal = sent.goal;
-        let response = self.send_response(sent, &appended);
+        let (goal, end) = (sent.goal, appended.end);
+        let response = sent.receipt.answer(&Whereabouts::new(&self.turn, appended));
         if goal.is_reached_at_once() {
             self.stats.put_took(took);
         }
-        self.answer(to, Answer { response, after: After::Stored { goal, end: appended.end } }, actions);
-    }
-
-    fn send_response(&mut self, sent: Sent, appended: &Appended) -> Command {
-        let host = self.turn.store_host();
-        self.message_ids.clear();
-        for offset in &appended.physical {
-            if !self.message_ids.is_empty() {
-                self.message_ids.push(',');
-            }
-            message_id::encode_into(host, *offset, &mut self.message_ids);
-        }
-        let mut answer = Command { code: response::SUCCESS, ext: sent.spent, ..Command::default() };
-        answer.ext.clear();
-        SendResponse {
-            msg_id: &self.message_ids,
-            queue_id: sent.queue,
-            queue_offset: appended.queue_offset,
-            transaction_id: sent.unique_key.as_deref(),
-            recall_handle: sent.recall_handle.as_deref(),
-            ..SendResponse::default()
-        }
-        .encode(&mut answer.ext);
-        answer.ext.set_text(key::MSG_REGION, &self.turn.config.requests.region_id);
-        answer.ext.set_text(key::TRACE_SWITCH, if self.turn.config.requests.trace_on { "true" } else { "false" });
-        answer
+        self.answer(to, Answer { response, after: After::Stored { goal, end } }, actions);
     }
 
     /// A queue for a producer that leaves the choice to the broker: each in turn, so that the core needs no chance.
@@ -397,10 +332,16 @@ impl Core {
     }
 }
 
+/// The answer to a send that the log has not taken.
+pub(super) fn not_stored(stats: &mut Stats, to: RequestId, error: &Error) -> Action {
+    stats.put_failed += 1;
+    Action::Reply { to, response: error.to_response() }
+}
+
 /// What a client says of a transaction in which it is not would hide its message (Java stores it, and nobody ever reads it).
-pub(super) fn sys_flag_of(header: &SendRequest<'_>, config: &TopicConfig) -> i32 {
+pub(super) fn sys_flag_of(given: i32, config: &TopicConfig) -> i32 {
     let multi_tag = config.topic_filter_type == crate::protocol::body::topic::TopicFilterType::MultiTag;
-    let given = sys_flag::with_transaction(header.sys_flag, sys_flag::TRANSACTION_NONE);
+    let given = sys_flag::with_transaction(given, sys_flag::TRANSACTION_NONE);
     given | if multi_tag { sys_flag::MULTI_TAGS } else { 0 }
 }
 

@@ -7,16 +7,20 @@
 
 use crate::broker::core::Core;
 use crate::broker::error::Error;
+use crate::protocol::codes::request;
 use crate::protocol::requests::Needs;
 
 impl Core {
     /// Refuses what would make this broker another than the master that it copies.
-    pub(super) fn check_slave(&self, needs: Needs) -> Result<(), Error> {
+    pub(super) fn check_slave(&self, code: i32, needs: Needs) -> Result<(), Error> {
         if !self.turn.is_slave() {
             return Ok(());
         }
         let broker = || self.turn.identity.name.clone();
         match needs {
+            Needs::Write if matches!(code, request::END_TRANSACTION | request::RECALL_MESSAGE) => {
+                Err(Error::SlaveDoesNotSettle { broker: broker() })
+            }
             Needs::Write => Err(Error::SlaveNotWritable { broker: broker() }),
             Needs::Read if !self.turn.config.requests.slave_read => Err(Error::SlaveNotReadable { broker: broker() }),
             Needs::Tables => {

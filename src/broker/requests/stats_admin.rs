@@ -12,6 +12,7 @@ use crate::broker::error::Error;
 use crate::broker::stats::Stats;
 use crate::broker::stats::name;
 use crate::broker::turn::Turn;
+use crate::ordered::CollectMap;
 use crate::protocol::body::MessageQueue;
 use crate::protocol::body::connection::{
     Connection, ConsumerConnection, ProducerConnection, ProducerInfo, ProducerTable,
@@ -161,7 +162,7 @@ pub(super) fn topic_stats(
     let (_, config) = catalogue.topic(topic)?;
     let queues = config.write_queue_nums.max(config.read_queue_nums);
     let body = TopicStatsTable {
-        offset_table: (0..queues).map(|number| (queue(turn, topic, number), range(turn, topic, number))).collect(),
+        offset_table: (0..queues).map(|number| (queue(turn, topic, number), range(turn, topic, number))).collect_map(),
         topic_put_tps: tps_per_minute(stats, name::TOPIC_PUT_NUMS, topic),
     };
     Ok(Query::Stats(StatsQuery::Topic(body)))
@@ -318,7 +319,7 @@ pub(super) fn producer_table(clients: &Clients) -> Command {
     };
     let groups = clients.producers.iter();
     let data = groups.map(|(group, members)| (group.to_owned(), members.values().map(info).collect()));
-    ok_json(&ProducerTable { data: data.collect() })
+    ok_json(&ProducerTable { data: data.collect_map() })
 }
 
 /// A queue of this broker as bodies name it.

@@ -178,6 +178,7 @@ mod tests {
         check(None, "+reserve.time=-1", Ok("reserve.time=-1"));
         check(None, "+reserve.time=x", Err(r#"1 value "x" of reserve.time is not in range(-1, 9223372036854775807)"#));
         check(None, "+queue.type=BatchCQ", Err("29 queue.type=BatchCQ is not supported by this broker"));
+        check(None, "+cleanup.policy=COMPACTION", Err("29 cleanup.policy=COMPACTION is not supported by this broker"));
         check(None, "+message.type=MIXED", Ok("message.type=MIXED"));
         check(None, "+cleanup.policy=KEEP", Err(r#"1 value "KEEP" of cleanup.policy is not in set: ["DELETE"]"#));
     }

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!                 enableSlaveActingMaster, totalReplicas > 1
-//! start ----------------------------------------------------> joining --(joining.rs)--> online
+//! start ----------------------------------------------------> joining --(joining/)----> online
 //!    \-- any other broker ---------------------------------------------------------------^
 //!
 //! online slave:  plain <--- members without a smaller id / with one ---> acting

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::forms::{self, Fingerprint};
+use super::forms::{Fingerprint, Pending};
 use super::reads::{Fate, Place, Stored, Wanted};
 use super::table::Half;
 use super::{CheckOpen, Duty, Step, Transactions, Written};
@@ -10,10 +10,8 @@ use crate::broker::action::{Action, RequestId};
 use crate::broker::error::Error;
 use crate::broker::turn::Turn;
 use crate::protocol::ids::{PhysicalOffset, QueueOffset};
-use crate::protocol::properties::key;
 use crate::protocol::short_text::ShortText;
 use crate::protocol::topic_name;
-use crate::store::NewMessage;
 
 /// Requests that may wait while the log is read.
 const PARKED_MAX: usize = 512;
@@ -76,11 +74,10 @@ impl Transactions {
         actions: &mut Vec<Action>,
     ) -> Result<(), Error> {
         let open = request.end.as_ref().and_then(|end| self.open_at(end.offset, request.physical));
-        let kept = open.and_then(|offset| self.table.get(offset)?.kept.as_deref());
+        let kept = open.and_then(|offset| self.table.take_kept(offset));
         if let (Some(end), Some(half)) = (&request.end, kept) {
-            check_end(turn, end, half, check_open)?;
-            let half = half.clone();
-            self.end(turn, (&request, end), &half, (open, None), actions);
+            check_end(turn, end, &half, check_open)?;
+            self.end(turn, (&request, end), *half, (open, None), actions);
         } else {
             actions.push(self.read_named(request));
         }
@@ -95,7 +92,7 @@ impl Transactions {
         let open = request.end.as_ref().and_then(|end| self.table.get(end.offset));
         let place =
             Place { physical: request.physical, with_fate: open.is_none_or(|half| half.is_inherited && half.is_copy) };
-        self.read(Wanted::Named(request, place))
+        self.read(Wanted::Named(Box::new(request), place))
     }
 
     pub(super) fn park(&mut self, request: Request, actions: &mut Vec<Action>) {
@@ -111,7 +108,7 @@ impl Transactions {
             actions.push(if self.duty == Duty::Leads {
                 self.read_named(request)
             } else {
-                let error = Error::SlaveNotWritable { broker: turn.identity.name.clone() };
+                let error = Error::SlaveDoesNotSettle { broker: turn.identity.name.clone() };
                 Action::Reply { to: request.to, response: error.to_response() }
             });
         }
@@ -157,7 +154,7 @@ impl Transactions {
                 return Err(Error::TransactionClosed { why: "it is committed" });
             }
             let copy = self.forms.copy(turn, message, 0);
-            let step = Step::Copy { copy: copy.clone(), fingerprint, asks: false };
+            let step = Step::Copy { copy: Box::new(copy.clone()), fingerprint, asks: false };
             let ends = open.and_then(|offset| self.table.remove(offset));
             self.write(turn, Some(copy), request.written(ends, step), actions);
             return Ok(());
@@ -165,7 +162,8 @@ impl Transactions {
         if named != Some(end.offset) {
             return Err(wrong("The transaction state table offset wrong"));
         }
-        check_end(turn, end, &message, check_open)?;
+        let half = Pending::of(turn, message);
+        check_end(turn, end, &half, check_open)?;
         match (end.decision, is_committed, open) {
             (Decision::Rollback, true, _) => return Err(Error::TransactionClosed { why: "it is committed" }),
             (Decision::Commit, false, None) if fate != Fate::GivenUp => {
@@ -176,7 +174,7 @@ impl Transactions {
                 let operation = self.forms.operation(turn, &[offset]);
                 self.write(turn, Some(operation), request.written(None, Step::Mark), actions);
             }
-            (_, false, _) => self.end(turn, (request, end), &message, (open, Some(fingerprint)), actions),
+            (_, false, _) => self.end(turn, (request, end), half, (open, Some(fingerprint)), actions),
         }
         Ok(())
     }
@@ -186,7 +184,7 @@ impl Transactions {
         &mut self,
         turn: &Turn,
         (request, end): (&Request, &End),
-        half: &NewMessage,
+        half: Pending,
         (open, fingerprint): (Option<QueueOffset>, Option<Fingerprint>),
         actions: &mut Vec<Action>,
     ) {
@@ -198,32 +196,30 @@ impl Transactions {
                     self.committed.pop_front();
                 }
                 self.committed.push_back((end.offset, fingerprint));
-                let topic = ends
-                    .as_ref()
-                    .map_or_else(|| forms::property(half, key::REAL_TOPIC).into(), |open| Arc::clone(&open.topic));
-                let message = forms::committed(turn, half, Arc::clone(&topic), request.physical);
-                (Some(message), Step::Commit { topic, born: half.born, named: end.offset })
+                let step =
+                    Step::Commit { topic: Arc::clone(&half.message.topic), born: half.message.born, named: end.offset };
+                (Some(half.committed(request.physical)), step)
             }
         };
         self.write(turn, message, request.written(ends, step), actions);
     }
 }
 
-fn check_end(turn: &Turn, end: &End, half: &NewMessage, check_open: CheckOpen<'_>) -> Result<(), Error> {
-    if forms::property(half, key::PRODUCER_GROUP) != &*end.group {
+/// Whether the word fits the half message.
+fn check_end(turn: &Turn, end: &End, half: &Pending, check_open: CheckOpen<'_>) -> Result<(), Error> {
+    if half.group != end.group {
         return Err(wrong("The producer group wrong"));
     }
     // After a log has lost its end, another transaction may lie at the same place.
-    let id = forms::property(half, key::UNIQ_KEY);
-    if !end.ids[0].is_empty() && end.ids.iter().all(|said| **said != *id) {
-        return Err(wrong(&format!("The transaction id wrong, the half message there is {id}")));
+    if !end.ids.contains(&half.id) && !end.ids[0].is_empty() {
+        return Err(wrong(&format!("The transaction id wrong, the half message there is {}", &*half.id)));
     }
     let is_over =
-        |immunity: i64| turn.time.wall.since(half.born) > immunity.max(turn.config.transactions.timeout_millis);
-    if !end.answers_check && forms::immunity_millis(&half.properties).is_some_and(is_over) {
+        |immunity: i64| turn.time.wall.since(half.message.born) > immunity.max(turn.config.transactions.timeout_millis);
+    if !end.answers_check && half.immunity_millis.is_some_and(is_over) {
         return Err(Error::TransactionClosed { why: "its immunity is over, the answer to a check decides" });
     }
-    check_open(forms::property(half, key::REAL_TOPIC))
+    check_open(&half.message.topic)
 }
 
 fn wrong(reason: &str) -> Error {

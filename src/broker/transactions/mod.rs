@@ -39,7 +39,7 @@ use checkpoint::Checkpoints;
 pub use checkpoint::{GROUP, Positions};
 pub use counts::{Counts, FINISH_MILLIS_BOUNDS};
 pub use ending::{Decision, End, Request};
-use forms::{Fingerprint, Forms};
+use forms::{Fingerprint, Forms, Pending};
 pub use reads::Found;
 use replay::Replay;
 use rounds::Rounds;
@@ -101,7 +101,7 @@ enum Step {
     },
     Rollback,
     Copy {
-        copy: NewMessage,
+        copy: Box<NewMessage>,
         fingerprint: Fingerprint,
         asks: bool,
     },
@@ -139,7 +139,7 @@ impl Written {
 pub struct Prepared {
     topic: Arc<str>,
     quiet_millis: i64,
-    kept: Option<Box<NewMessage>>,
+    kept: Option<Box<Pending>>,
 }
 
 impl Transactions {
@@ -147,7 +147,7 @@ impl Transactions {
     ///
     /// # Errors
     /// When transactions are switched off, or too many are open.
-    pub fn prepare(&self, turn: &Turn, group: &str, message: &mut NewMessage) -> Result<Box<Prepared>, Error> {
+    pub fn prepare(&self, turn: &Turn, group: &str, message: &mut NewMessage) -> Result<Prepared, Error> {
         if turn.config.requests.reject_transaction {
             return Err(Error::TransactionRejected { broker: turn.config.addresses.client.to_string() });
         }
@@ -157,9 +157,9 @@ impl Transactions {
             });
         }
         let topic = Arc::clone(&message.topic);
-        self.forms.make_half(message, group)?;
-        let quiet_millis = quiet_millis(turn, forms::immunity_millis(&message.properties));
-        Ok(Box::new(Prepared { topic, quiet_millis, kept: self.table.copy_to_keep(message) }))
+        let pending = self.forms.make_half(message, group)?;
+        let quiet_millis = quiet_millis(turn, pending.immunity_millis);
+        Ok(Prepared { topic, quiet_millis, kept: self.table.to_keep(pending) })
     }
 
     /// The half message is in the log.
@@ -181,7 +181,11 @@ impl Transactions {
     fn write(&mut self, turn: &Turn, message: Option<NewMessage>, written: Written, actions: &mut Vec<Action>) {
         let operation = written.ends.as_ref().map(|half| self.forms.operation(turn, &[half.offset]));
         self.copying += usize::from(matches!(written.step, Step::Copy { .. }));
-        let messages = Append { messages: message.into_iter().chain(operation).collect() };
+        let messages = match (message, operation) {
+            (Some(message), Some(operation)) => vec![message, operation].into(),
+            (message, operation) => message.or(operation).into_iter().collect(),
+        };
+        let messages = Append { messages };
         actions.push(Action::Append { messages, then: AfterAppend::Transaction(Box::new(written)) });
     }
 
@@ -204,7 +208,7 @@ impl Transactions {
                 let half = self.new_half(topic, appended, turn.time.steady);
                 self.table.insert(Half { fingerprint: Some(fingerprint), is_copy: true, ..half });
                 if asks {
-                    self.rounds.ask_when_shown(copy, appended);
+                    self.rounds.ask_when_shown(*copy, appended);
                 }
             }
             (Step::Rollback | Step::GiveUp | Step::Mark, _) => {}
@@ -243,7 +247,7 @@ impl Transactions {
     pub fn found(&mut self, turn: &Turn, found: Found, check_open: CheckOpen<'_>, actions: &mut Vec<Action>) {
         let is_current = found.generation == self.generation;
         match found.what {
-            reads::What::Named(request, _) if !is_current || !self.is_complete() => self.park(request, actions),
+            reads::What::Named(request, _) if !is_current || !self.is_complete() => self.park(*request, actions),
             reads::What::Named(request, half) => self.named_read(turn, &request, half, check_open, actions),
             _ if !is_current => {}
             reads::What::Log(piece) => self.replayed(turn, piece, actions),

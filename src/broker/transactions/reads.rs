@@ -29,7 +29,7 @@ pub(super) struct Place {
 #[derive(Debug)]
 pub(super) enum Wanted {
     Log(Start, PhysicalOffset),
-    Named(Request, Place),
+    Named(Box<Request>, Place),
     Due(Vec<(QueueOffset, Place)>),
 }
 
@@ -46,7 +46,7 @@ pub(super) type DueHalves = Vec<(QueueOffset, Option<Stored>)>;
 #[derive(Debug)]
 pub(super) enum What {
     Log(Result<Piece, String>),
-    Named(Request, Result<Option<Box<Stored>>, String>),
+    Named(Box<Request>, Result<Option<Box<Stored>>, String>),
     Due(Result<DueHalves, String>),
 }
 

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::forms::{self, Fingerprint, QUEUE};
+use super::forms::{self, Fingerprint, Given, QUEUE};
 use super::reads::Wanted;
 use super::table::Half;
 use super::{Duty, Positions, Step, Transactions, Written};
@@ -214,7 +214,7 @@ fn add_facts(record: &RecordView<'_>, facts: &mut Vec<Fact>) {
             topic: real_topic().into(),
             place: (record.queue_offset, record.physical_offset),
             stored: record.store_timestamp,
-            immunity: forms::immunity_millis(record.properties),
+            immunity: Given::of(record.properties).immunity_millis(),
             fingerprint: Fingerprint::of(record, real_topic()),
             is_copy: forms::is_copy(record),
             first: record

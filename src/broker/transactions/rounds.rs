@@ -2,10 +2,10 @@
 //! `TransactionalMessageServiceImpl.check`). The copy carries the count of checks, and leaves nothing that is needed in old files.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
-use super::forms;
+use super::forms::{self, Given, Pending};
 use super::reads::{DueHalves, Fate, Place, Stored, Wanted};
+use super::table::Half;
 use super::{Duty, Step, Transactions, Written};
 use crate::broker::action::{Action, AfterEscape};
 use crate::broker::turn::Turn;
@@ -92,16 +92,19 @@ impl Transactions {
             next_step: now,
             is_rescue: false,
         });
+        // All that a slave can tell its master is one offset, so it hands over one at a time, and passes none.
+        let acts = self.duty == Duty::Acts;
+        let is_due = |half: &&Half| round.is_rescue || half.due <= now;
         let due = self
             .table
             .after(round.after)
-            .take_while(|half| half.physical < round.end)
-            .filter(|half| round.is_rescue || half.due <= now);
+            .take_while(|half| half.physical < round.end && (!acts || is_due(half)))
+            .filter(is_due);
         // A commit may lie before where the log was read, if Java copied the half message after it; at a slave also behind.
         let places: Vec<_> = due
-            .take(STEP_MAX)
+            .take(if acts { 1 } else { STEP_MAX })
             .map(|half| {
-                let with_fate = half.is_inherited && (half.is_copy || self.duty == Duty::Acts);
+                let with_fate = half.is_inherited && (half.is_copy || acts);
                 (half.offset, Place { physical: half.physical, with_fate })
             })
             .collect();
@@ -142,7 +145,7 @@ impl Transactions {
                 tracing::error!(broker = %turn.identity, %offset, "the half message of an open transaction is gone");
             }
             match (self.duty, stored.filter(|stored| stored.fate != Fate::Committed)) {
-                (Duty::Acts, Some(stored)) => self.hand_over(turn, &stored, actions),
+                (Duty::Acts, Some(stored)) => self.hand_over(turn, stored, actions),
                 (Duty::Acts, None) => self.forget(offset),
                 (_, stored) => self.renew(turn, offset, stored, actions),
             }
@@ -159,8 +162,7 @@ impl Transactions {
         let checks: i32 = forms::property(&message, key::TRANSACTION_CHECK_TIMES).parse().unwrap_or(0);
         let asks = !self.rounds.running.is_some_and(|round| round.is_rescue) && !is_immune(turn, &message);
         if asks && checks >= turn.config.transactions.checks_max {
-            let [topic, id, group] =
-                [key::REAL_TOPIC, key::UNIQ_KEY, key::PRODUCER_GROUP].map(|name| forms::property(&message, name));
+            let Given { topic, id, group, .. } = Given::of(&message.properties);
             tracing::warn!(broker = %turn.identity, topic, id, group, checks, "transaction given up, it is in TRANS_CHECK_MAX_TIME_TOPIC");
             return self.write(
                 turn,
@@ -170,7 +172,12 @@ impl Transactions {
             );
         }
         let copy = self.forms.copy(turn, message, checks + i32::from(asks));
-        self.write(turn, Some(copy.clone()), Written::of_broker(ends, Step::Copy { copy, fingerprint, asks }), actions);
+        self.write(
+            turn,
+            Some(copy.clone()),
+            Written::of_broker(ends, Step::Copy { copy: Box::new(copy), fingerprint, asks }),
+            actions,
+        );
     }
 
     /// The next question that may go out: the producer group, a number that picks one of its members, and the request.
@@ -189,9 +196,11 @@ impl Transactions {
     }
 
     /// Another master stores it as a new transaction, and asks.
-    fn hand_over(&mut self, turn: &Turn, stored: &Stored, actions: &mut Vec<Action>) {
-        let Some(half) = self.table.get(stored.offset) else { return };
-        let message = Box::new(forms::as_sent(turn, &stored.message, Arc::clone(&half.topic)));
+    fn hand_over(&mut self, turn: &Turn, stored: Stored, actions: &mut Vec<Action>) {
+        if self.table.get(stored.offset).is_none() {
+            return;
+        }
+        let message = Box::new(Pending::of(turn, stored.message).message);
         let then = AfterEscape::Half { generation: self.generation, offset: stored.offset };
         self.rounds.awaited += 1;
         actions.push(Action::Escape { queues: message.queue.0.saturating_add(1), message, then });
@@ -223,5 +232,5 @@ impl Transactions {
 fn is_immune(turn: &Turn, half: &NewMessage) -> bool {
     let age = turn.time.wall.since(half.born).saturating_abs();
     let reserved = i64::try_from(turn.config.store.retention.file_reserved.as_millis()).unwrap_or(i64::MAX);
-    forms::immunity_millis(&half.properties).is_some_and(|immunity| age <= immunity.min(reserved))
+    Given::of(&half.properties).immunity_millis().is_some_and(|immunity| age <= immunity.min(reserved))
 }

@@ -5,10 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::counts::TopicCounts;
-use super::forms::Fingerprint;
+use super::forms::{Fingerprint, Pending};
 use crate::ordered::OrderedMap;
 use crate::protocol::ids::{Moment, PhysicalOffset, QueueOffset};
-use crate::store::NewMessage;
 
 /// Bytes of new half messages that stay in memory: most are committed within milliseconds, and need not be read for it.
 const KEPT_BYTES_MAX: usize = 4 << 20;
@@ -31,7 +30,7 @@ pub(super) struct Half {
     pub(super) is_copy: bool,
     /// It was in the log when the duty began.
     pub(super) is_inherited: bool,
-    pub(super) kept: Option<Box<NewMessage>>,
+    pub(super) kept: Option<Box<Pending>>,
 }
 
 impl Half {
@@ -97,9 +96,19 @@ impl Table {
     }
 
     /// The message with a body of its own, if there is room: a request's body holds on to all that was read with it.
-    pub(super) fn copy_to_keep(&self, message: &NewMessage) -> Option<Box<NewMessage>> {
-        let fits = bytes_of(message) <= KEPT_MESSAGE_BYTES_MAX && self.kept_bytes < KEPT_BYTES_MAX;
-        fits.then(|| Box::new(NewMessage { body: Bytes::copy_from_slice(&message.body), ..message.clone() }))
+    pub(super) fn to_keep(&self, mut pending: Box<Pending>) -> Option<Box<Pending>> {
+        let fits = bytes_of(&pending) <= KEPT_MESSAGE_BYTES_MAX && self.kept_bytes < KEPT_BYTES_MAX;
+        fits.then(|| {
+            pending.message.body = Bytes::copy_from_slice(&pending.message.body);
+            pending
+        })
+    }
+
+    /// The message that was kept; from now on it has to be read.
+    pub(super) fn take_kept(&mut self, offset: QueueOffset) -> Option<Box<Pending>> {
+        let kept = self.open.get_mut(&offset)?.kept.take()?;
+        self.kept_bytes -= bytes_of(&kept);
+        Some(kept)
     }
 
     pub(super) fn insert(&mut self, mut half: Half) {
@@ -129,6 +138,6 @@ impl Table {
     }
 }
 
-fn bytes_of(message: &NewMessage) -> usize {
-    size_of::<NewMessage>() + message.body.len() + message.properties.len()
+fn bytes_of(Pending { message, .. }: &Pending) -> usize {
+    size_of::<Pending>() + message.body.len() + message.properties.len()
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::GroupMember;
 use crate::config::Peer;
-use crate::ordered::OrderedMap;
+use crate::ordered::{CollectMap, OrderedMap};
 use crate::protocol::raft::{Life, MemberId, Roster};
 
 /// First pause after an attempt that failed; doubles.
@@ -101,7 +101,7 @@ impl Plan {
     /// Who is here, as the other containers are to know it.
     pub(super) fn roster(&self) -> Roster {
         let entry = |(who, own): (&GroupMember, &Own)| ((who.group.clone(), who.member), own.life);
-        Roster(self.own.iter().map(entry).collect())
+        Roster(self.own.iter().map(entry).collect_map())
     }
 
     /// A member has started here.

@@ -12,7 +12,7 @@ use super::{NameServerStatus, Registration, Second};
 use crate::broker::{Members, Upstream};
 use crate::env::mailbox::{self, Receiver, Sender, oneshot};
 use crate::env::{Clock, Env, TaskKind, Tasks};
-use crate::ordered::OrderedMap;
+use crate::ordered::{OrderedMap, Sorting};
 use crate::protocol::ids::{BrokerIdentity, Millis};
 use crate::remoting::{Client, Connection, ConnectionId, Request, Service, Transport};
 
@@ -128,7 +128,7 @@ impl Registrar {
         let status = self.status.clone();
         Box::new(move || {
             let mut servers = status.borrow().clone();
-            servers.sort_by_key(|server| server.reachable != Some(true));
+            servers.order_by_key(|server| server.reachable != Some(true));
             servers.into_iter().map(|server| server.address).collect()
         })
     }

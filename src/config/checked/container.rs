@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::broker::DelayLevels;
 use super::dledger::{Peer, member};
 use crate::config::values::Values;
 use crate::env::TlsMode;
@@ -138,6 +139,8 @@ pub struct Controller {
     pub bind: IpAddr,
     /// `controllerStorePath`.
     pub store: PathBuf,
+    /// `configStorePath`.
+    pub(crate) changes_file: Option<PathBuf>,
     /// `enableElectUncleanMaster`.
     pub elects_unclean: bool,
     /// `notifyBrokerRoleChanged`.
@@ -157,6 +160,7 @@ impl Controller {
             peers: values.list("controllerDLegerPeers").iter().filter_map(|text| Peer::parse(text)).collect(),
             bind: values.ip("bindAddress"),
             store: values.path("controllerStorePath"),
+            changes_file: values.optional_path("configStorePath"),
             elects_unclean: values.bool("enableElectUncleanMaster"),
             notifies: values.bool("notifyBrokerRoleChanged"),
             heartbeat_timeout: values.duration("controllerHeartBeatTimeoutMills"),
@@ -303,6 +307,8 @@ pub struct Proxy {
     pub lite_unacknowledged: usize,
     /// `maxDelayTimeMills`.
     pub delay_max: Duration,
+    /// `messageDelayLevel`, with `useDelayLevel`.
+    pub delay_levels: Option<DelayLevels>,
     /// `maxTransactionRecoverySecond`.
     pub recovery_max: Duration,
     /// `defaultInvisibleTimeMills`.
@@ -377,6 +383,7 @@ impl Proxy {
             lite_topic_bytes: values.number("maxLiteTopicSize"),
             lite_unacknowledged: values.number("maxLiteRenewNumPerChannel"),
             delay_max: values.duration("maxDelayTimeMills"),
+            delay_levels: values.bool("useDelayLevel").then_some(values.delay_levels("messageDelayLevel")),
             recovery_max: values.duration("maxTransactionRecoverySecond"),
             lease_time: values.duration("defaultInvisibleTimeMills"),
             renew_max: values.duration("renewMaxTimeMillis"),

@@ -76,6 +76,12 @@ pub(super) const KEYS: &[Key] = &[
         "Their names, in the same order; nobody listens there.",
     ),
     Key::new("jRaftServerId", Kind::Address, "localhost:9880", "Which of jRaftInitConf this Controller is."),
+    Key::computed(
+        "configStorePath",
+        Kind::Path,
+        "none",
+        "The properties file into which mqadmin updateControllerConfig writes; name the Controller's own, and changes outlast a restart.",
+    ),
     Key::new(
         "configBlackList",
         Kind::List(';'),
@@ -86,7 +92,7 @@ pub(super) const KEYS: &[Key] = &[
 
 /// The other names of `ControllerConfig` and `JraftConfig`.
 pub(super) const KNOWN_TO_JAVA: &str = "
-    configStorePath controllerRequestThreadPoolQueueCapacity controllerThreadPoolNums electMasterMaxRetryCount isProcessReadEvent
+    controllerRequestThreadPoolQueueCapacity controllerThreadPoolNums electMasterMaxRetryCount isProcessReadEvent
     jRaftElectionTimeoutMs jRaftScanWaitTimeoutMs jRaftSnapshotIntervalSecs listenPort mappedFileSize
     metricGrpcExporterIntervalInMills metricGrpcExporterTimeOutInMills metricLoggingExporterIntervalInMills metricsExporterType
     metricsGrpcExporterHeader metricsGrpcExporterTarget metricsInDelta metricsLabel metricsPromExporterHost

@@ -117,6 +117,11 @@ impl Section {
         self.keys().find(|key| key.name == name)
     }
 
+    /// What a text means as the value of one of its keys; none when the key or the value is none.
+    pub(crate) fn read(self, name: &str, text: &str) -> Option<super::Value> {
+        self.key(name)?.kind.read(&super::raw::RawValue::Text(text.to_owned()))
+    }
+
     /// The table that implements `name` when this one does not.
     #[must_use]
     pub fn elsewhere(self, name: &str) -> Option<&'static str> {

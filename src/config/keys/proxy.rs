@@ -1,5 +1,6 @@
 //! Keys of `[proxy]` and `rmq-proxy.json` (Java: `ProxyConfig`).
 
+use super::store::DELAY_LEVELS;
 use super::{I32_MAX, Key, Kind, PORT, Refused, bytes, int, millis};
 use crate::config::units::TimeUnit;
 
@@ -108,6 +109,13 @@ pub(super) const KEYS: &[Key] = &[
         "24h",
         "Longest delay of a message; 0 leaves it to the broker.",
     ),
+    Key::new(
+        "useDelayLevel",
+        Kind::Bool,
+        "false",
+        "For brokers without timers: delay a message by the next longer level, or by the longest.",
+    ),
+    Key::new("messageDelayLevel", Kind::Delays, DELAY_LEVELS, "The levels of those brokers."),
     Key::new(
         "maxTransactionRecoverySecond",
         Kind::Time { unit: TimeUnit::Seconds, min: 0, max: I32_MAX },

@@ -8,6 +8,8 @@ const MIB: i64 = 1 << 20;
 const HOUR: i64 = 3_600_000;
 const DAY: i64 = 24 * HOUR;
 
+pub(super) const DELAY_LEVELS: &str = "1s 5s 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h 2h";
+
 pub(super) const KEYS: &[Key] = &[
     Key::computed(
         "storePathRootDir",
@@ -202,12 +204,7 @@ pub(super) const KEYS: &[Key] = &[
         "While one write to the log has taken this long, new sends are answered busy.",
     )
     .reloadable(),
-    Key::new(
-        "messageDelayLevel",
-        Kind::Delays,
-        "1s 5s 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h 2h",
-        "The delay levels, level 1 first.",
-    ),
+    Key::new("messageDelayLevel", Kind::Delays, DELAY_LEVELS, "The delay levels, level 1 first."),
     Key::new(
         "flushDelayOffsetInterval",
         millis(100, HOUR),

@@ -84,6 +84,12 @@ fn what_java_takes_is_taken_with_a_word_about_it() {
         with("storePathRootdir=/data").as_bytes(),
         &["warning: x.conf:5: storePathRootdir: Java ignores this key too, did you mean storePathRootDir?"],
     );
+    check(
+        with("tlsEnable=true").as_bytes(),
+        &[
+            "warning: x.conf:5: tlsEnable: Java ignores this key too; only the Proxy's ports take TLS here, see tls.mode",
+        ],
+    );
     let clamped = "the value is out of bounds and means the nearest one within, as in Java";
     for key in ["diskMaxUsedSpaceRatio=99", "registerNameServerPeriod=5000", "maxMessageSize=52428800"] {
         let name = key.split('=').next().unwrap_or_default();

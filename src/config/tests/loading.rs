@@ -203,7 +203,7 @@ fn bad_values_name_what_is_expected() {
 
 #[test]
 fn forms_of_the_file() {
-    check("", &["container.toml: nothing to run: add a [[broker]] or a [namesrv] table"]);
+    check("", &["container.toml: nothing to run: add a [[broker]], [namesrv], [controller] or [proxy] table"]);
     check(
         "[namesrv]\n[broker]\nbrokerName = \"a\"",
         &["container.toml:2: broker must be written as [[broker]], once for each broker"],

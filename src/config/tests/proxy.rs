@@ -44,3 +44,10 @@ fn what_cannot_run_stops_the_start_with_its_line() {
         assert!(said.starts_with(place) && said.contains(reason), "{said}");
     }
 }
+
+#[test]
+fn a_proxy_alone_is_shown_with_whom_it_asks() {
+    let (config, _) = load("[proxy]\nnamesrvAddr = \"n:1\"", &machine(&[], &[])).unwrap();
+    let shown = crate::config::summary(&config);
+    assert!(shown.ends_with("routes      from n:1\n"), "{shown}");
+}

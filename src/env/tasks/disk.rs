@@ -1,8 +1,8 @@
-//! Threads that a disk holds up, and one in reserve.
+//! Threads that a disk holds up.
 //!
 //! ```text
 //! threads of the runtime   run tasks; appends are made on them: microseconds as a rule, and less than a hop to another thread
-//! one in reserve           sleeps, and looks ten times a second whether an append has not come back
+//! one in reserve           sleeps, and looks ten times a second whether an append has not come back (reserve.rs)
 //!                            └ one has not: the reserve runs tasks, and who appends now hands the other tasks of his thread on first
 //! ```
 //!
@@ -10,16 +10,16 @@
 //! tasks on whenever half of the threads append cost four brokers up to a quarter of their CPU, and so did a third thread that runs tasks on two
 //! processors.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
-use super::turns::{keeps_no_task, nanos};
+use super::crew::LOOK;
+use super::turns::{keeps_a_task, keeps_no_task, nanos, wake_spent};
 
-/// How often the reserve looks.
-const LOOK: Duration = Duration::from_millis(100);
-/// After so many looks its thread is free for a moment.
-const LOOKS: usize = 10;
+/// While an append takes longer, others miss its thread.
+const SLOW_NANOS: u64 = 10_000_000;
+/// For so long after one the next may be slow too.
+const WARY_NANOS: u64 = 1_000_000_000;
 /// An append that takes longer may never come back.
 const HANGS_AFTER_NANOS: u64 = 50_000_000;
 /// Looks after which somebody should know: on a busy machine an append may just wait for a processor.
@@ -30,14 +30,15 @@ const TOLD_AFTER: usize = 20;
 pub(super) struct Waiting {
     /// When each began.
     began: Mutex<Vec<u64>>,
-    /// Some of it hangs.
+    /// Some of it hangs, or nobody looks whether it does.
     hangs: AtomicBool,
+    slow_until: AtomicU64,
     /// There is a thread in reserve.
     is_prepared: AtomicBool,
 }
 
 impl Waiting {
-    /// Runs `work` on this thread; with `hands_on` other threads may take all its tasks meanwhile, and one is woken for them.
+    /// Runs `work` on this thread. Other threads may take all its tasks meanwhile; with `hands_on` one is woken even if there are none.
     pub(super) fn run<T>(&self, hands_on: bool, work: impl FnOnce() -> T) -> T {
         let began = nanos();
         self.began().push(began);
@@ -45,32 +46,25 @@ impl Waiting {
         if self.hangs.load(Ordering::Relaxed) {
             return tokio::task::block_in_place(work);
         }
-        if hands_on && self.is_prepared.load(Ordering::Relaxed) {
-            give_up_last_woken();
+        if self.is_prepared.load(Ordering::Relaxed) {
+            wake_spent();
+            if hands_on || keeps_a_task() {
+                give_up_last_woken();
+            }
         }
         work()
     }
 
-    /// Keeps the thread that it runs on in reserve, for ever.
-    pub(super) async fn reserve(&self) {
+    /// A thread is about to be kept in reserve.
+    pub(super) fn prepare(&self) {
         self.is_prepared.store(true, Ordering::Relaxed);
-        loop {
-            for _ in 0..LOOKS {
-                // On purpose: the runtime is to do nothing on this thread.
-                std::thread::sleep(LOOK);
-                if self.look() {
-                    self.serve_others().await;
-                }
-            }
-            // Should a task ever have got into this thread's queue, it runs now.
-            tokio::task::yield_now().await;
-        }
+        self.hangs.store(true, Ordering::Relaxed);
     }
 
-    /// Leaves the thread to other tasks while something hangs.
-    async fn serve_others(&self) {
+    /// Waits while something hangs.
+    pub(super) async fn moved_on(&self) {
         let mut looks = 0;
-        while self.look() {
+        while self.is_any_late() {
             looks += 1;
             if looks == TOLD_AFTER {
                 tracing::warn!(
@@ -84,11 +78,20 @@ impl Waiting {
         }
     }
 
-    fn look(&self) -> bool {
-        let now = nanos();
-        let hangs = self.began().iter().any(|began| now.saturating_sub(*began) > HANGS_AFTER_NANOS);
+    /// Whether something hangs. If not, the caller has to look again soon, from a thread that runs no other task.
+    pub(super) fn look(&self) -> bool {
+        let hangs = self.is_any_late();
         self.hangs.store(hangs, Ordering::Relaxed);
         hangs
+    }
+
+    pub(super) fn was_slow(&self) -> bool {
+        nanos() < self.slow_until.load(Ordering::Relaxed)
+    }
+
+    fn is_any_late(&self) -> bool {
+        let now = nanos();
+        self.began().iter().any(|began| now.saturating_sub(*began) > HANGS_AFTER_NANOS)
     }
 
     fn began(&self) -> MutexGuard<'_, Vec<u64>> {
@@ -99,7 +102,7 @@ impl Waiting {
 /// The runtime keeps the task that was woken last for the thread that woke it, where no other thread finds it; it may be one that all brokers
 /// share. An empty task takes its place, and the runtime wakes a second thread for the two.
 #[expect(clippy::disallowed_methods, reason = "it does nothing and is nobody's")]
-fn give_up_last_woken() {
+pub(super) fn give_up_last_woken() {
     drop(tokio::spawn(async {}));
     keeps_no_task();
 }
@@ -112,6 +115,10 @@ struct Here<'a> {
 
 impl Drop for Here<'_> {
     fn drop(&mut self) {
+        let now = nanos();
+        if now.saturating_sub(self.began) > SLOW_NANOS {
+            self.waiting.slow_until.store(now + WARY_NANOS, Ordering::Relaxed);
+        }
         let mut under_way = self.waiting.began();
         // Another one of the same nanosecond is as good.
         if let Some(place) = under_way.iter().position(|began| *began == self.began) {
@@ -123,6 +130,7 @@ impl Drop for Here<'_> {
 #[cfg(test)]
 mod tests {
     use std::sync::{Arc, Barrier, mpsc};
+    use std::time::Duration;
 
     use super::super::{TaskKind, Tasks};
     use super::*;
@@ -130,12 +138,19 @@ mod tests {
     /// Never a measure of speed.
     const PATIENCE: Duration = Duration::from_secs(60);
 
+    async fn keep_reserve(tasks: &Tasks) {
+        tasks.keep_reserve();
+        while tasks.waiting.hangs.load(Ordering::Relaxed) {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    }
+
     /// Three times as many disks hang as threads run tasks.
     #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
     async fn disks_that_hang_leave_threads_to_others() {
         const DISKS: usize = 6;
         let (tasks, owner) = (Tasks::new(), Arc::from("test"));
-        tasks.keep_reserve();
+        keep_reserve(&tasks).await;
         let (hangs, hanging) = mpsc::channel();
         let move_on = Arc::new(Barrier::new(DISKS + 1));
         for _ in 0..DISKS {
@@ -153,10 +168,11 @@ mod tests {
         tasks.ended().await;
         assert!(tasks.waiting.began().is_empty());
     }
+
     #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
     async fn who_was_woken_right_before_does_not_wait_too() {
         let (tasks, owner) = (Tasks::new(), Arc::from("test"));
-        tasks.keep_reserve();
+        keep_reserve(&tasks).await;
         for round in 0..20 {
             let (wake, woken) = tokio::sync::oneshot::channel();
             let (news, heard) = mpsc::channel();
@@ -174,5 +190,23 @@ mod tests {
             });
             assert_eq!(hangs.await.unwrap(), Ok(Ok("runs")));
         }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn who_has_used_up_its_budget_right_before_does_not_wait_too() {
+        let (tasks, owner) = (Tasks::new(), Arc::from("test"));
+        keep_reserve(&tasks).await;
+        let own = tasks.clone();
+        let busy = tasks.spawn(TaskKind::Load, &Arc::clone(&owner), async move {
+            let ((news, heard), disk) = (mpsc::channel(), own.clone());
+            let append = async move { disk.wait_for_disk_quietly(move || heard.recv_timeout(PATIENCE)) };
+            let hangs = own.spawn(TaskKind::Load, &owner, append);
+            for _ in 0..1_000 {
+                tokio::task::coop::consume_budget().await;
+            }
+            news.send("runs").unwrap();
+            hangs.await.unwrap().unwrap()
+        });
+        assert_eq!(busy.await.unwrap(), Ok(Ok("runs")));
     }
 }

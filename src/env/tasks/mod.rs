@@ -1,10 +1,12 @@
 //! Tasks of the shared runtime, each with a kind and an owner.
 //!
 //! Tasks of brokers take turns (`turns.rs`), so that their brokers share the threads by weight (`fair.rs`). A disk that hangs keeps its
-//! own brokers' tasks waiting, not those of others (`disk.rs`).
+//! own brokers' tasks waiting, not those of others (`disk.rs`). Threads that the load does not need rest (`crew.rs`, `reserve.rs`).
 
+mod crew;
 mod disk;
 mod fair;
+mod reserve;
 mod turns;
 
 use std::future::Future;
@@ -56,7 +58,7 @@ pub enum TaskKind {
     ContainerRequest,
     /// Serves the HTTP endpoint. Cancel: closes. Error: closes that connection.
     Http,
-    /// Serves one call of a client of the Proxy, or looks after its session. Cancel: long calls end, short ones are answered.
+    /// Looks after the Proxy's sessions or its certificate. Cancel: ends when brokers have answered what it has asked.
     Proxy,
     /// Produces load in `mqcontainer bench`.
     Load,
@@ -148,15 +150,13 @@ impl Tasks {
 
     /// The same for a moment at which there is little to do: no other thread is woken, unless this one keeps a task from the others.
     pub fn wait_for_disk_quietly<T>(&self, work: impl FnOnce() -> T) -> T {
-        self.waiting.run(turns::keeps_a_task(), work)
+        self.waiting.run(false, work)
     }
 
-    /// Keeps one thread of the runtime in reserve for when a disk hangs, as long as the runtime lives. It needs one more than are to run tasks.
-    #[expect(clippy::disallowed_methods, reason = "this is the door")]
+    /// Keeps one thread of the runtime in reserve for when a disk hangs, and lets others rest while one is enough, as long as the runtime lives. It
+    /// needs one more than are to run tasks; once for a runtime.
     pub fn keep_reserve(&self) {
-        let waiting = Arc::clone(&self.waiting);
-        // It is none of those that are asked to end: nobody is to wait until it wakes up.
-        tokio::spawn(async move { waiting.reserve().await });
+        reserve::keep(Arc::clone(&self.waiting), reserve::process_cpu);
     }
 
     /// Starts a task; a panic in it is caught, logged and returned to whoever joins it.

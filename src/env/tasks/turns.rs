@@ -8,7 +8,8 @@
 //!
 //! Every task is known by its alarm, so a thread also knows whether it keeps a task that was woken and has not run ([`keeps_a_task`]).
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -43,6 +44,29 @@ thread_local! {
     static RAN: Cell<u64> = const { Cell::new(0) };
     /// The alarm of the task that this thread has woken last, while that has not run; else 0.
     static LAST_WOKEN: Cell<usize> = const { Cell::new(0) };
+    /// Tasks that have used up the runtime's budget here. It keeps them where no other thread finds them, until this one looks at the sockets.
+    static SPENT: RefCell<VecDeque<Waker>> = const { RefCell::new(VecDeque::new()) };
+}
+
+/// It does so after 61 tasks at the latest, each of which may bring three more.
+const SPENT_MAX: usize = 256;
+
+/// Wakes those, for a thread that may not come back soon. Most have run since, and are woken in vain.
+pub(super) fn wake_spent() {
+    while let Some(task) = SPENT.with_borrow_mut(VecDeque::pop_front) {
+        task.wake();
+    }
+}
+
+fn run<F: Future + Unpin>(task: &mut F, waker: &Waker) -> Poll<F::Output> {
+    let polled = Pin::new(task).poll(&mut Context::from_waker(waker));
+    if polled.is_pending() && !tokio::task::coop::has_budget_remaining() {
+        SPENT.with_borrow_mut(|spent| {
+            spent.truncate(SPENT_MAX);
+            spent.push_front(waker.clone());
+        });
+    }
+    polled
 }
 
 /// Whether this thread keeps a task for itself. The runtime puts the task that was woken last where no other thread finds it. A wrong yes is
@@ -139,7 +163,7 @@ impl<F: Future + Unpin> Future for InTurn<F> {
         alarm.is_taken();
         let Some(share) = &alarm.share else {
             alarm.runs(context.waker());
-            return Pin::new(task).poll(&mut Context::from_waker(waker));
+            return run(task, waker);
         };
         let (began, ran) = ((!share.is_alone()).then(nanos), RAN.get());
         // When nothing else ran since it was put off, whoever waits is in the queue of another thread, and this one would stand still.
@@ -152,7 +176,7 @@ impl<F: Future + Unpin> Future for InTurn<F> {
         *put_off = None;
         RAN.set(ran + 1);
         alarm.runs(context.waker());
-        let polled = Pin::new(task).poll(&mut Context::from_waker(waker));
+        let polled = run(task, waker);
         if let Some(began) = began {
             share.ran(nanos().saturating_sub(began));
         }

@@ -472,6 +472,7 @@ fn any_step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..Default::default() })]
     /// `Story::step` checks the table after every event; in the end everybody leaves and nothing may be left.
     #[test]
     fn any_order_of_events_keeps_the_table_consistent(

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Queues, Table, Topic};
+use crate::ordered::CollectMap;
 use crate::protocol::body::route::{BrokerData, QueueData};
 use crate::protocol::sys_flag::perm;
 
@@ -98,8 +99,11 @@ impl Table {
         for (name, group) in &self.groups {
             clusters.entry(group.cluster.clone()).or_default().insert(name.to_string());
         }
-        let brokers =
-            self.groups.keys().filter_map(|name| Some((name.to_string(), self.broker_data(name, false)?))).collect();
+        let brokers = self
+            .groups
+            .keys()
+            .filter_map(|name| Some((name.to_string(), self.broker_data(name, false)?)))
+            .collect_map();
         (brokers, clusters)
     }
 

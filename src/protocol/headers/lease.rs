@@ -64,5 +64,7 @@ header! {
         address: Option<&'a str> => "brokerAddr",
         /// A master asks the other one not to lead for a moment; in the answer, it will not.
         promise: bool => "promise" or false,
+        /// A master says that it relies on no promise that it has asked for so far.
+        releases: bool => "releases" or false,
     }
 }

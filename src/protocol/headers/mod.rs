@@ -117,15 +117,18 @@ pub(crate) trait Slot<'a>: Sized {
     fn put(&self, name: &'static str, ext: &mut ExtFields);
 }
 
+#[cold]
+#[inline(never)]
+fn unreadable(header: &'static str, field: &'static str, text: Option<&str>, expected: &'static str) -> HeaderError {
+    match text {
+        None => HeaderError::Missing { header, field },
+        Some(text) => HeaderError::Malformed { header, field, value: text.chars().take(64).collect(), expected },
+    }
+}
+
 impl<'a, T: FieldValue<'a>> Slot<'a> for T {
     fn fill(header: &'static str, field: &'static str, text: Option<&'a str>) -> Result<Self, HeaderError> {
-        let text = text.ok_or(HeaderError::Missing { header, field })?;
-        T::read(text).ok_or_else(|| HeaderError::Malformed {
-            header,
-            field,
-            value: text.chars().take(64).collect(),
-            expected: T::EXPECTED,
-        })
+        text.and_then(T::read).ok_or_else(|| unreadable(header, field, text, T::EXPECTED))
     }
     fn put(&self, name: &'static str, ext: &mut ExtFields) {
         self.write(name, ext);

@@ -1,6 +1,6 @@
 //! Sending: 10, 310, 320, replies (324, 325, 326), giving back (36), recall (370).
 
-use super::header;
+use super::{Slot, header};
 use crate::protocol::command::ExtFields;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 
@@ -44,20 +44,20 @@ header! {
 impl SendRequest<'_> {
     /// Sets the fields under the one-letter names of 310 and 320.
     pub fn encode_v2(&self, ext: &mut ExtFields) {
-        ext.set("a", self.producer_group);
-        ext.set("b", self.topic);
-        ext.set("c", self.default_topic);
-        ext.set("d", self.default_topic_queue_nums);
-        ext.set("e", self.queue_id);
-        ext.set("f", self.sys_flag);
-        ext.set("g", self.born_timestamp);
-        ext.set("h", self.flag);
-        ext.set_some("i", self.properties);
-        ext.set_some("j", self.reconsume_times);
-        ext.set("k", self.unit_mode);
-        ext.set_some("l", self.max_reconsume_times);
-        ext.set("m", self.batch);
-        ext.set_some("n", self.broker_name);
+        self.producer_group.put("a", ext);
+        self.topic.put("b", ext);
+        self.default_topic.put("c", ext);
+        self.default_topic_queue_nums.put("d", ext);
+        self.queue_id.put("e", ext);
+        self.sys_flag.put("f", ext);
+        self.born_timestamp.put("g", ext);
+        self.flag.put("h", ext);
+        self.properties.put("i", ext);
+        self.reconsume_times.put("j", ext);
+        self.unit_mode.put("k", ext);
+        self.max_reconsume_times.put("l", ext);
+        self.batch.put("m", ext);
+        self.broker_name.put("n", ext);
     }
 }
 

@@ -109,6 +109,7 @@ fn values_become_what_the_type_wants() {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..Default::default() })]
     #[test]
     fn standard_json_stays_what_it_is(text in "[\\[\\]{}:,\"\\\\a0 n]{0,40}") {
         if let Ok(value) = serde_json::from_str::<Value>(&text) {

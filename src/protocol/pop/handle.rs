@@ -10,6 +10,9 @@ use crate::protocol::headers::pop::ChangeInvisibleResponse;
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
 use crate::protocol::topic_name::{self, RETRY_PREFIX};
 
+/// What the numbers of a handle usually fit into.
+const NUMBERS_BYTES: usize = 80;
+
 /// Where a popped message is stored: in the topic that was asked for, or in the group's retry topic for it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -95,7 +98,15 @@ impl<'a> Handle<'a> {
     /// # Errors
     /// A field is missing or is no number.
     pub fn parse(text: &'a str) -> Result<Handle<'a>, ReceiptError> {
-        let mut fields = text.split(' ');
+        Handle::parse_with_rest(text).map(|(handle, _)| handle)
+    }
+
+    /// The same with the fields behind the eighth; none when there is no eighth.
+    pub(crate) fn parse_with_rest(
+        text: &'a str,
+    ) -> Result<(Handle<'a>, Option<impl Iterator<Item = &'a str>>), ReceiptError> {
+        // A list of characters is looked for without a call for each field.
+        let (mut fields, mut eighth) = (text.split([' ']), None);
         let mut read = || {
             let start = QueueOffset(fields.next()?.parse().ok()?);
             Some(Handle {
@@ -106,11 +117,27 @@ impl<'a> Handle<'a> {
                 source: Source::of_flag(fields.next()?)?,
                 broker_name: fields.next()?,
                 queue: QueueId(fields.next()?.parse().ok()?),
-                offset: fields.next().map_or(Some(start), |offset| offset.parse().ok().map(QueueOffset))?,
+                offset: {
+                    eighth = fields.next();
+                    eighth.map_or(Some(start), |offset| offset.parse().ok().map(QueueOffset))?
+                },
             })
         };
         let expected = "start offset, pop time, invisible time, revive queue, retry flag, broker, queue and offset";
-        read().ok_or_else(|| ReceiptError::new("the handle", text, expected))
+        let handle = read().ok_or_else(|| ReceiptError::new("the handle", text, expected))?;
+        Ok((handle, eighth.map(|_| fields)))
+    }
+
+    /// As `to_string`, with room for a Proxy's fields: it writes two for each message.
+    pub(crate) fn text(&self) -> String {
+        let (mut text, mut digits) =
+            (String::with_capacity(NUMBERS_BYTES + self.broker_name.len()), itoa::Buffer::new());
+        for number in [self.start.0, self.pop_time.0, self.invisible_time, self.revive_queue.0.into()] {
+            text.push_str(digits.format(number));
+            text.push(' ');
+        }
+        text.extend([self.source.flag(), " ", self.broker_name, " ", digits.format(self.queue.0), " "]);
+        text + digits.format(self.offset.0)
     }
 
     /// Whether it is of an ordered pop.
@@ -135,8 +162,6 @@ impl<'a> Handle<'a> {
 
 impl fmt::Display for Handle<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Handle { start, pop_time, invisible_time, revive_queue, source, broker_name, queue, offset } = self;
-        let flag = source.flag();
-        write!(f, "{start} {pop_time} {invisible_time} {revive_queue} {flag} {broker_name} {queue} {offset}")
+        f.write_str(&self.text())
     }
 }

@@ -59,6 +59,7 @@ fn envelope() -> impl Strategy<Value = Envelope> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..Default::default() })]
     #[test]
     fn messages_come_back_and_nothing_less_does(message in message()) {
         let mut bytes = Vec::new();

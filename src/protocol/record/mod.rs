@@ -296,7 +296,8 @@ impl<'a> RecordView<'a> {
     /// The properties as text; what is not UTF-8 in them becomes U+FFFD, as when Java reads them.
     #[must_use]
     pub fn properties_text(&self) -> std::borrow::Cow<'a, str> {
-        String::from_utf8_lossy(self.properties)
+        // The strict check is many times faster.
+        str::from_utf8(self.properties).map_or_else(|_| String::from_utf8_lossy(self.properties), Into::into)
     }
 
     /// `offsetMsgId`.
@@ -455,6 +456,11 @@ pub fn size_of(record: &NewRecord<'_>) -> usize {
 /// # Errors
 /// A length does not fit in its field; nothing is appended.
 pub fn encode(record: &NewRecord<'_>, out: &mut BytesMut) -> Result<usize, EncodeError> {
+    encode_with_crc(record, body_crc(record.body), out)
+}
+
+/// The same for who knows [`body_crc`] already.
+pub(crate) fn encode_with_crc(record: &NewRecord<'_>, crc: u32, out: &mut BytesMut) -> Result<usize, EncodeError> {
     let properties_length = properties_length(record.properties)?;
     let topic_length =
         i16::try_from(record.topic.len()).map_err(|_| EncodeError::TopicTooLong { length: record.topic.len() })?;
@@ -464,10 +470,10 @@ pub fn encode(record: &NewRecord<'_>, out: &mut BytesMut) -> Result<usize, Encod
     out.reserve(size);
     out.put_i32(total_size);
     out.put_i32(if v2 { MAGIC_V2 } else { MAGIC_V1 });
-    out.put_u32(body_crc(record.body));
+    out.put_u32(crc);
     out.put_i32(record.queue_id.0);
     out.put_i32(record.flag);
-    out.put_bytes(0, SYS_FLAG_AT - QUEUE_OFFSET_AT);
+    out.put_slice(&[0; SYS_FLAG_AT - QUEUE_OFFSET_AT]);
     out.put_i32(sys_flag_of(record));
     out.put_i64(record.born_timestamp.0);
     put_host(&record.born_host, out);

@@ -133,6 +133,7 @@ fn records_follow_one_another() {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..Default::default() })]
     #[test]
     fn every_record_comes_back(
         (topic, queue_id, flag, sys_flag) in ("[a-z%_]{0,200}", any::<i32>(), any::<i32>(), any::<i32>()),

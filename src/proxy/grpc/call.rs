@@ -15,6 +15,7 @@ use tokio::time::timeout;
 
 use super::frames::{self, FrameError, Frames, framed};
 use super::port::Peer;
+use super::sieve;
 use crate::protocol::codes::language;
 use crate::proxy::api::Code;
 use crate::proxy::budget::Charge;
@@ -44,11 +45,10 @@ pub(in crate::proxy) struct Call {
 /// What the head of a call says. Copied, or a stream would keep the buffer that it came in.
 pub(in crate::proxy) struct Caller {
     pub peer: Arc<Peer>,
-    pub authority: Box<str>,
     pub(super) began: Duration,
     timeout: Option<Duration>,
     id: Box<str>,
-    language: u8,
+    pub language: u8,
 }
 
 /// The messages from the client.
@@ -83,15 +83,18 @@ pub(in crate::proxy) enum Failure {
 impl Call {
     pub(super) fn new(peer: &Arc<Peer>, request: Request<RecvStream>, respond: SendResponse<Bytes>) -> Box<Call> {
         let (head, stream) = request.into_parts();
-        let text = |name| head.headers.get(name).and_then(|value| str::from_utf8(value.as_bytes()).ok());
+        // A look-up would check and hash the name, which takes longer.
+        let text = |wanted| {
+            let (_, value) = head.headers.iter().find(|(name, _)| name.as_str() == wanted)?;
+            str::from_utf8(value.as_bytes()).ok()
+        };
         Box::new(Call {
             caller: Caller {
                 peer: Arc::clone(peer),
                 began: peer.shared.steady(),
-                timeout: text("grpc-timeout").and_then(frames::timeout),
-                id: text("x-mq-client-id").unwrap_or_default().trim().into(),
-                language: text("x-mq-language").map_or(language::OTHER, language::number),
-                authority: head.uri.authority().map_or("", |authority| authority.as_str()).into(),
+                timeout: text(sieve::TIMEOUT).and_then(frames::timeout),
+                id: text(sieve::CLIENT_ID).unwrap_or_default().trim().into(),
+                language: text(sieve::LANGUAGE).map_or(language::OTHER, language::number),
             },
             requests: Requests { stream, frames: Frames::default(), received: 0, charge: peer.requests.charge() },
             responses: Responses { respond, stream: None, peer: Arc::clone(peer), has_ended: false },
@@ -181,7 +184,7 @@ impl Responses {
     pub fn open(&mut self) -> Result<&mut SendStream<Bytes>, Failure> {
         match &mut self.stream {
             Some(stream) => Ok(stream),
-            none => Ok(none.insert(self.respond.send_response(head(HeaderMap::new()), false)?)),
+            none => Ok(none.insert(self.respond.send_response(head(HeaderMap::with_capacity(1)), false)?)),
         }
     }
 
@@ -190,7 +193,7 @@ impl Responses {
         self.hold_and_write(framed(message))
     }
 
-    async fn hold_and_write(&mut self, frame: Vec<u8>) -> Result<(), Failure> {
+    pub(super) async fn hold_and_write(&mut self, frame: Vec<u8>) -> Result<(), Failure> {
         let frame = if frame.len() <= SMALL { frame.into() } else { self.peer.responses.hold(frame)? };
         self.write(frame).await
     }
@@ -201,7 +204,7 @@ impl Responses {
         while !frames.is_empty() {
             stream.reserve_capacity(frames.len());
             while stream.capacity() == 0 {
-                let room = timeout(STALL_PATIENCE, poll_fn(|context| stream.poll_capacity(context))).await;
+                let room = Box::pin(timeout(STALL_PATIENCE, poll_fn(|context| stream.poll_capacity(context)))).await;
                 room.ok().flatten().ok_or(Failure::Cancelled)??;
             }
             stream.send_data(frames.split_to(stream.capacity().min(frames.len())), false)?;

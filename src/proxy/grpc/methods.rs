@@ -1,18 +1,20 @@
 //! From the path of a call to who serves it.
 
+use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use h2::RecvStream;
 use h2::server::SendResponse;
 use http::Request;
 
 use super::call::{REQUEST_MAX, SMALL, decode};
-use super::frames::fields;
+use super::frames::{fields, framed};
 use super::port::Peer;
-use super::{Call, Failure, health, reflection};
-use crate::env::TaskKind;
+use super::{Call, Failure, Responses, health, reflection};
+use crate::proxy::Error;
 use crate::proxy::api::{self, Code};
 use crate::proxy::service::{self, BATCH_MAX};
 
@@ -28,64 +30,78 @@ type Handler = for<'c> fn(&'c mut Call) -> Pin<Box<dyn Future<Output = Result<Co
 
 /// A method with one request and one response, which carries an error as its status; without one it says OK.
 macro_rules! unary {
-    ($serve:path => $response:ident) => {
-        unary!($serve => $response, |call| call.requests.one())
+    ($serve:path) => {
+        unary!($serve, |call| call.requests.one())
     };
-    ($serve:path => $response:ident, |$call:ident| $read:expr) => {
-        |$call| Box::pin(async move {
-            let request = $read.await?;
-            let served = match $call.caller.id() {
-                Ok(_) => $serve(&$call.caller, &request).await,
-                Err(error) => Err(error),
-            };
-            let (mut response, status) = match served {
-                Ok(response) => (response, Code::Ok.into()),
-                Err(error) => (api::$response::default(), error.status()),
-            };
-            let code = response.status.get_or_insert(status).code();
-            $call.responses.send(&response).await.map(|()| code)
-        })
+    ($serve:path, |$call:ident| $read:expr) => {
+        |$call| {
+            Box::pin(async move {
+                let request = $read.await?;
+                let served = match $call.caller.id() {
+                    Ok(_) => $serve(&$call.caller, &request).await,
+                    Err(error) => Err(error),
+                };
+                let answer = served.map(|mut response| {
+                    (response.status.get_or_insert_with(|| Code::Ok.into()).code(), framed(&response))
+                });
+                respond(&mut $call.responses, answer).await
+            })
+        }
     };
+}
+
+async fn respond(responses: &mut Responses, answer: Result<(Code, Vec<u8>), Error>) -> Result<Code, Failure> {
+    // Every response has its status in the same field.
+    let refusal = |error: Error| (error.code(), framed(&api::HeartbeatResponse { status: Some(error.status()) }));
+    let (code, frame) = answer.unwrap_or_else(refusal);
+    responses.hold_and_write(frame).await.map(|()| code)
 }
 
 #[rustfmt::skip]
 const METHODS: &[(&str, &str, Handler)] = &[
-    (MESSAGING, "SendMessage", unary!(service::send => SendMessageResponse, |call| read_send(call))),
-    (MESSAGING, "AckMessage", unary!(service::acknowledge => AckMessageResponse)),
+    (MESSAGING, "SendMessage", unary!(service::send, |call| read_send(call))),
+    (MESSAGING, "AckMessage", unary!(service::acknowledge)),
     (MESSAGING, "ReceiveMessage", |call| Box::pin(service::receive(call))),
-    (MESSAGING, "ChangeInvisibleDuration", unary!(service::change_invisible => ChangeInvisibleDurationResponse)),
-    (MESSAGING, "ForwardMessageToDeadLetterQueue", unary!(service::dead_letter => ForwardMessageToDeadLetterQueueResponse)),
-    (MESSAGING, "EndTransaction", unary!(service::end_transaction => EndTransactionResponse)),
-    (MESSAGING, "RecallMessage", unary!(service::recall => RecallMessageResponse)),
-    (MESSAGING, "QueryRoute", unary!(service::route => QueryRouteResponse)),
-    (MESSAGING, "QueryAssignment", unary!(service::assignment => QueryAssignmentResponse)),
-    (MESSAGING, "Heartbeat", unary!(service::heartbeat => HeartbeatResponse)),
+    (MESSAGING, "ChangeInvisibleDuration", unary!(service::change_invisible)),
+    (MESSAGING, "ForwardMessageToDeadLetterQueue", unary!(service::dead_letter)),
+    (MESSAGING, "EndTransaction", unary!(service::end_transaction)),
+    (MESSAGING, "RecallMessage", unary!(service::recall)),
+    (MESSAGING, "QueryRoute", unary!(service::route)),
+    (MESSAGING, "QueryAssignment", unary!(service::assignment)),
+    (MESSAGING, "Heartbeat", unary!(service::heartbeat)),
     (MESSAGING, "Telemetry", |call| Box::pin(service::telemetry(call))),
-    (MESSAGING, "NotifyClientTermination", unary!(service::terminate => NotifyClientTerminationResponse)),
-    (MESSAGING, "SyncLiteSubscription", unary!(service::sync_lite => SyncLiteSubscriptionResponse)),
+    (MESSAGING, "NotifyClientTermination", unary!(service::terminate)),
+    (MESSAGING, "SyncLiteSubscription", unary!(service::sync_lite)),
     (HEALTH, "Check", |call| Box::pin(health::check(call))),
     (HEALTH, "Watch", |call| Box::pin(health::watch(call))),
     (REFLECTION, "ServerReflectionInfo", |call| Box::pin(reflection::serve(call))),
     (REFLECTION_ALPHA, "ServerReflectionInfo", |call| Box::pin(reflection::serve(call))),
 ];
 
-/// Gives a call a task of its own.
-pub(super) fn start(peer: &Arc<Peer>, request: Request<RecvStream>, respond: SendResponse<Bytes>) {
+/// Serves a call to its end. A panic ends no other.
+pub(super) fn serve(
+    peer: &Arc<Peer>,
+    request: Request<RecvStream>,
+    respond: SendResponse<Bytes>,
+) -> impl Future<Output = ()> + use<> {
     let path = request.uri().path();
     let named = path.trim_start_matches('/').split_once('/');
     let found = METHODS.iter().find(|(service, method, _)| named == Some((service, method)));
     let found = found.ok_or_else(|| Failure::Unimplemented(format!("{path} is not served")));
     let mut call = Call::new(peer, request, respond);
-    peer.shared.spawn(TaskKind::Proxy, async move {
+    async move {
+        let panicked = |_| Err(Failure::Unavailable("the call has panicked, see the log of the Proxy".to_owned()));
         let (method, outcome) = match found {
-            Ok((_, method, serve)) => (*method, serve(&mut call).await),
+            Ok((_, method, serve)) => {
+                (*method, AssertUnwindSafe(serve(&mut call)).catch_unwind().await.unwrap_or_else(panicked))
+            }
             Err(failure) => ("unknown", Err(failure)),
         };
         let code = outcome.as_ref().map_or_else(|failure| failure.status().1, Code::as_str_name);
         let shared = call.caller.shared();
         shared.metrics.record(method, code, shared.steady().saturating_sub(call.caller.began));
         call.responses.end(outcome.as_ref().err());
-    });
+    }
 }
 
 /// A send may be long for the sake of its bodies only: all else takes many times its bytes once it is decoded.

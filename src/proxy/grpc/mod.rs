@@ -1,19 +1,23 @@
 //! gRPC over HTTP/2, and its two standard services.
 //!
 //! ```text
-//! port: accepts, a task for each connection --> methods: a task for each call --> service, health, reflection
-//!                                               call: head, messages, trailers      frames: bytes <-> messages, pure
+//! port: accepts, a task for each connection --> methods: its calls, in that task --> service, health, reflection
+//! wakes: which stay within it                   call: head, messages, trailers      frames: bytes <-> messages, pure
+//! authority: a header that h2 would refuse      sieve: headers that nobody reads
 //! ```
 //!
 //! Invariants: nothing is allocated by a length that a client has only announced; what waits to be read or written is on its connection's
 //! account; a client that does not read loses its own call and holds up no other.
 
+pub mod authority;
 mod call;
 pub mod frames;
 mod health;
 mod methods;
 mod port;
 mod reflection;
+mod sieve;
+mod wakes;
 
 pub(super) use call::{Call, Caller, Failure, Responses};
 pub(super) use port::{accept, take_over};

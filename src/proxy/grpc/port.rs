@@ -8,11 +8,16 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
+use tokio::task::coop::unconstrained;
 use tokio::time::{sleep, timeout};
 
+use super::authority::{Mask, Masked};
 use super::methods;
+use super::wakes::coalesced;
 use crate::env::{Acceptor, Arrival, Stream, TaskKind};
 use crate::proxy::Shared;
 use crate::proxy::budget::Account;
@@ -65,16 +70,12 @@ pub(in crate::proxy) async fn accept(shared: Arc<Shared>, port: TcpListener) {
 }
 
 /// Serves a connection on which HTTP/2 comes next, in a task of its own.
-pub(in crate::proxy) fn take_over(shared: &Arc<Shared>, Arrival { stream, place }: Arrival) {
-    let own = Arc::clone(shared);
-    shared.spawn(TaskKind::Connection, async move {
-        serve(own, stream).await;
-        drop(place);
-    });
+pub(in crate::proxy) fn take_over(shared: &Arc<Shared>, arrival: Arrival) {
+    shared.spawn(TaskKind::Connection, serve(Arc::clone(shared), arrival));
 }
 
-/// Serves one connection until it ends.
-async fn serve(shared: Arc<Shared>, stream: Stream) {
+/// Serves one connection until it and its calls have ended.
+async fn serve(shared: Arc<Shared>, Arrival { stream, place }: Arrival) {
     let calls = shared.options.calls_per_connection;
     let peer = Arc::new(Peer {
         remote: stream.remote(),
@@ -86,13 +87,18 @@ async fn serve(shared: Arc<Shared>, stream: Stream) {
     });
     let Some(mut connection) = Box::pin(handshake(&shared, stream)).await else { return };
     shared.metrics.connections.fetch_add(1, Relaxed);
-    if let Err(error) = take_calls(&peer, &mut connection).await {
+    let mut calls = Calls::new();
+    if let Err(error) = coalesced(pin!(take_calls(&peer, &mut connection, &mut calls))).await {
         tracing::debug!(remote = %peer.remote, %error, "gRPC connection failed");
     }
     shared.metrics.connections.fetch_sub(1, Relaxed);
+    drop((connection, place));
+    // They may have messages to give back.
+    while calls.next().await.is_some() {}
 }
 
-type Connection = h2::server::Connection<Stream, Bytes>;
+type Calls = FuturesUnordered<BoxFuture<'static, ()>>;
+type Connection = h2::server::Connection<Masked, Bytes>;
 
 async fn handshake(shared: &Shared, stream: Stream) -> Option<Box<Connection>> {
     let handshake = h2::server::Builder::new()
@@ -102,29 +108,32 @@ async fn handshake(shared: &Shared, stream: Stream) -> Option<Box<Connection>> {
         .max_header_list_size(HEADERS_MAX)
         // Each call has a new id and date, which would fill the table and keep 10 KiB of an idle connection.
         .header_table_size(0)
-        .handshake(stream);
+        .handshake(Masked(stream, Mask::default()));
     tokio::select! {
         () = shared.env.tasks.cancelled() => None,
         done = timeout(HANDSHAKE_PATIENCE, handshake) => done.ok()?.ok().map(Box::new),
     }
 }
 
-async fn take_calls(peer: &Arc<Peer>, connection: &mut Connection) -> Result<(), h2::Error> {
+async fn take_calls(peer: &Arc<Peer>, connection: &mut Connection, calls: &mut Calls) -> Result<(), h2::Error> {
     let options = &peer.shared.options;
     // A group of its own, so that connections do not meet at one lock whenever they wake.
     let tasks = peer.shared.env.tasks.child();
     let (mut stops, mut timer) = (pin!(tasks.cancelled()), pin!(sleep(options.connection_idle)));
     let mut pings = connection.ping_pong();
     let (mut was_used, mut is_closing) = (false, false);
-    let open_calls = || Arc::strong_count(peer) - 1;
     loop {
         tokio::select! {
+            // Calls first, so that all their responses go out in one write.
+            biased;
+            Some(()) = calls.next() => continue,
             accepted = connection.accept() => {
                 let Some((request, mut respond)) = accepted.transpose()? else { return Ok(()) };
                 was_used = true;
                 // The work of a call goes on when its client has cancelled it, which HTTP/2 does not count.
-                match open_calls() / 2 < options.calls_per_connection as usize {
-                    true => methods::start(peer, request, respond),
+                match calls.len() / 2 < options.calls_per_connection as usize {
+                    // The socket's budget bounds them. One that the runtime put off could stay with a thread that blocks (env/tasks/turns.rs).
+                    true => calls.push(Box::pin(unconstrained(methods::serve(peer, request, respond)))),
                     false => respond.send_reset(h2::Reason::REFUSED_STREAM),
                 }
                 continue;
@@ -134,7 +143,7 @@ async fn take_calls(peer: &Arc<Peer>, connection: &mut Connection) -> Result<(),
                 if is_closing {
                     return Ok(());
                 }
-                if std::mem::take(&mut was_used) || open_calls() > 0 && pings.as_mut().is_some_and(ping_again) {
+                if std::mem::take(&mut was_used) || !calls.is_empty() && pings.as_mut().is_some_and(ping_again) {
                     timer.set(sleep(options.connection_idle));
                     continue;
                 }

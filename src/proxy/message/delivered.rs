@@ -2,10 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::io::Read;
+use std::net::SocketAddr;
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use super::{is_reserved, type_of};
+use crate::protocol::codes::language;
 use crate::protocol::ids::Millis;
 use crate::protocol::properties::{self, key};
 use crate::protocol::record::RecordView;
@@ -15,33 +18,32 @@ use crate::proxy::api::{DeadLetterQueue, Digest, DigestType, Encoding, Message, 
 /// A body that is longer than this when inflated is handed on as it is stored.
 const INFLATED_MAX: u64 = 16 << 20;
 
-/// The message of `record`, which lies in `answer`, without a receipt.
-pub(in crate::proxy) fn delivered(record: &RecordView<'_>, answer: &Bytes, topic: Resource) -> Message {
+/// The message of `record`, which lies in `answer`, without a receipt, for a client in that language.
+pub(in crate::proxy) fn delivered(record: &RecordView<'_>, answer: &Bytes, topic: Resource, language: u8) -> Message {
     let (body, encoding) = body_of(record, answer);
     let stored = record.properties_text();
     let mut system = SystemProperties {
-        message_id: id_of(record),
-        // Clients disagree on how a CRC is written.
-        body_digest: Some(Digest {
-            r#type: DigestType::Md5.into(),
-            checksum: format!("{:032X}", u128::from_be_bytes(md5::compute(&body).0)),
-        }),
+        body_digest: Some(digest(&body, language)),
         body_encoding: encoding.into(),
-        message_type: type_of(&stored).into(),
         born_timestamp: Some(record.born_timestamp.into()),
         store_timestamp: Some(record.store_timestamp.into()),
-        store_host: record.store_host.to_string(),
+        store_host: host_text(record.store_host),
         queue_id: record.queue_id.0,
         queue_offset: Some(record.queue_offset.0),
         delivery_attempt: Some(record.reconsume_times.saturating_add(1)),
         ..SystemProperties::default()
     };
     let mut user_properties = BTreeMap::new();
-    for (name, value) in properties::iter(&stored) {
+    let pairs: SmallVec<[_; 16]> = properties::iter(&stored).collect();
+    system.message_type = type_of(pairs.iter().copied()).into();
+    for &(name, value) in &pairs {
         take_property(&mut system, name, value);
         if !is_reserved(name) {
             user_properties.insert(name.to_owned(), value.to_owned());
         }
+    }
+    if system.message_id.is_empty() {
+        system.message_id = record.message_id();
     }
     if system.born_host.is_empty() {
         system.born_host = record.born_host.ip().to_string();
@@ -54,9 +56,30 @@ pub(in crate::proxy) fn id_of(record: &RecordView<'_>) -> String {
     record.property(key::UNIQ_KEY).map_or_else(|| record.message_id(), str::to_owned)
 }
 
+/// A CRC costs both ends far less, but each language writes it in its own way, and some clients drop what does not match.
+fn digest(body: &[u8], language: u8) -> Digest {
+    let (kind, checksum) = match language {
+        language::JAVA | language::GO => (DigestType::Crc32, format!("{:X}", crc32fast::hash(body))),
+        _ => (DigestType::Md5, format!("{:032X}", u128::from_be_bytes(md5::compute(body).0))),
+    };
+    Digest { r#type: kind.into(), checksum }
+}
+
+/// As `to_string`, without the machinery of format strings for the usual kind.
+fn host_text(host: SocketAddr) -> String {
+    let SocketAddr::V4(host) = host else { return host.to_string() };
+    let (mut text, mut digits) = (String::with_capacity("255.255.255.255:65535".len()), itoa::Buffer::new());
+    for (octet, after) in host.ip().octets().into_iter().zip(['.', '.', '.', ':']) {
+        text.push_str(digits.format(octet));
+        text.push(after);
+    }
+    text + digits.format(host.port())
+}
+
 fn take_property(system: &mut SystemProperties, name: &str, value: &str) {
     let text = || value.to_owned();
     match name {
+        key::UNIQ_KEY => system.message_id = text(),
         key::TAGS => system.tag = Some(text()),
         key::KEYS => system.keys = value.split_terminator(key::KEY_SEPARATOR).map(str::to_owned).collect(),
         key::BORN_HOST => system.born_host = text(),
@@ -83,5 +106,18 @@ fn body_of(record: &RecordView<'_>, answer: &Bytes) -> (Bytes, Encoding) {
     match zlib.read_to_end(&mut inflated) {
         Ok(_) if zlib.limit() > 0 => (inflated.into(), Encoding::Identity),
         _ => (answer.slice_ref(record.body), Encoding::Gzip),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_crc_is_written_as_javas_client_compares_it() {
+        let crc = |checksum: &str| Digest { r#type: DigestType::Crc32.into(), checksum: checksum.to_owned() };
+        assert_eq!(digest(b"a", language::JAVA), crc("E8B7BE43"));
+        assert_eq!(digest(b"c", language::JAVA), crc("6B9DF6F"), "without zeros in front");
+        assert_eq!(digest(b"c", language::CPP).r#type(), DigestType::Md5);
     }
 }

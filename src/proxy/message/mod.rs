@@ -13,7 +13,7 @@ pub(super) use delivered::{delivered, id_of};
 pub(super) use sent::{Sent, check_lite_topic};
 
 use super::api::MessageType;
-use crate::protocol::properties::{self, key};
+use crate::protocol::properties::key;
 
 /// Whether a property is the system's: users neither set nor see it (Java: `MessageConst.STRING_HASH_SET`).
 #[rustfmt::skip]
@@ -35,8 +35,8 @@ fn is_reserved(name: &str) -> bool {
 }
 
 /// The type that properties give a message; of several the first in Java's order.
-fn type_of(properties: &str) -> MessageType {
-    let ranked = properties::iter(properties).filter_map(|(name, value)| match name {
+fn type_of<'p>(pairs: impl Iterator<Item = (&'p str, &'p str)>) -> MessageType {
+    let ranked = pairs.filter_map(|(name, value)| match name {
         key::TRANSACTION_PREPARED if value.eq_ignore_ascii_case("true") => Some((0, MessageType::Transaction)),
         key::DELAY_TIME_LEVEL | key::TIMER_DELIVER_MS | key::TIMER_DELAY_SEC | key::TIMER_DELAY_MS => {
             Some((1, MessageType::Delay))

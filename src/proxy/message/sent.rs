@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::{is_reserved, type_of};
-use crate::config::Proxy as Options;
+use crate::config::{DelayLevels, Proxy as Options};
 use crate::protocol::ids::Millis;
 use crate::protocol::properties::{self, key};
 use crate::protocol::sys_flag;
@@ -34,14 +34,18 @@ impl<'a> Sent<'a> {
         check_user_part(message, system, options)?;
         check_system_part(system, options, now)?;
         let born = system.born_timestamp.map_or(now, Timestamp::millis);
-        let properties = properties_of(message, system, topic, born);
+        let mut properties = properties_of(message, system, topic, born);
+        if let (Some(levels), Some(due)) = (&options.delay_levels, system.delivery_timestamp) {
+            let level = level_for(levels, due.millis().since(now));
+            properties::append(&mut properties, key::DELAY_TIME_LEVEL, &level.to_string());
+        }
         let (length, limit) = (properties.len(), properties::LENGTH_MAX);
         require!(
             length <= limit,
             MessagePropertiesTooLarge,
             "all properties have {length} bytes, a record takes {limit}"
         );
-        let kind = type_of(&properties);
+        let kind = type_of(properties::iter(&properties));
         let compressed = if system.body_encoding() == Encoding::Gzip { sys_flag::COMPRESSED } else { 0 };
         let prepared = if kind == MessageType::Transaction { sys_flag::TRANSACTION_PREPARED } else { 0 };
         let order_key = [system.message_group(), system.lite_topic()].into_iter().find(|key| !key.is_empty());
@@ -63,6 +67,12 @@ pub(in crate::proxy) fn check_lite_topic(name: &str, options: &Options) -> Resul
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
     require!(is_name, IllegalLiteTopic, "a lite topic has 1 to {limit} letters, digits, _ and -, unlike {name:?}");
     Ok(())
+}
+
+/// The shortest level that is longer than `delay`, else the longest.
+fn level_for(levels: &DelayLevels, delay: i64) -> usize {
+    let levels = levels.0.iter().map(|time| millis(*time)).zip(1..);
+    levels.clone().filter(|(time, _)| *time > delay).min().or(levels.max()).map_or(0, |(_, level)| level)
 }
 
 const NO_WORD: &str = "is blank or has a control character";

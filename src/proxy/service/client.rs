@@ -4,15 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{group_of, lite, settings};
-use crate::env::mailbox;
 use crate::proxy::Error;
 use crate::proxy::api::{self, ClientType, Code, TelemetryCommand, telemetry_command::Command};
 use crate::proxy::grpc::{Call, Caller, Failure, Responses};
 use crate::proxy::receipts::Change;
-use crate::proxy::session::{self, Outlet, Session};
-
-/// Commands that wait for one client.
-const WAITING_MAX: usize = 4_096;
+use crate::proxy::session::{self, Session};
 
 /// How long the stream of a session that has ended stays open. A client that says goodbye closes it itself, and opens another if we are faster.
 const GOODBYE_PATIENCE: Duration = Duration::from_secs(5);
@@ -36,12 +32,11 @@ pub(in crate::proxy) async fn telemetry(call: &mut Call) -> Result<Code, Failure
 }
 
 async fn converse(Call { caller, requests, responses }: &mut Call, session: &Arc<Session>) -> Result<Code, Failure> {
-    let (frames, mut waiting) = mailbox::bounded(WAITING_MAX);
-    session.listen(Outlet { frames, account: Arc::clone(&caller.peer.responses) });
+    let outlet = session.listen(&caller.peer.responses);
     responses.open()?;
     loop {
         let told = async {
-            let told = waiting.recv().await;
+            let told = outlet.next(session).await;
             if told.is_none() {
                 Box::pin(tokio::time::sleep(GOODBYE_PATIENCE)).await;
             }
@@ -52,7 +47,7 @@ async fn converse(Call { caller, requests, responses }: &mut Call, session: &Arc
                 Some(said) => Box::pin(hear(caller, session, said, responses)).await?,
                 None => return Ok(Code::Ok),
             },
-            told = told => Box::pin(responses.write(*told?)).await?,
+            told = told => Box::pin(responses.write(told?)).await?,
             () = caller.shared().env.tasks.cancelled() => return Err(Failure::stopping()),
         }
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use tokio::sync::SemaphorePermit;
 
 use super::{filter, group_of, invisible_millis, lite, no_queue, popped, topic_of};
@@ -20,13 +21,13 @@ use crate::protocol::properties::key;
 use crate::protocol::record::RecordView;
 use crate::proxy::api::receive_message_response::Content;
 use crate::proxy::api::{self, Code, ReceiveMessageRequest, ReceiveMessageResponse, Resource};
-use crate::proxy::brokers::command;
+use crate::proxy::brokers::{command, success};
 use crate::proxy::catalogue::{self, Group};
 use crate::proxy::error::require;
 use crate::proxy::grpc::{Call, Caller, Failure, Responses, frames};
 use crate::proxy::receipts::{Change, Delivery, Receipt};
 use crate::proxy::routes::{AGE, Master};
-use crate::proxy::session::Session;
+use crate::proxy::session::{Presence, Session};
 use crate::proxy::{Error, Shared, message, millis};
 
 /// A poll ends so long before its client gives up.
@@ -47,7 +48,6 @@ const LEASES_MAX: usize = 65_536;
 /// A request that has passed its checks.
 struct Poll<'a> {
     caller: &'a Caller,
-    request: &'a ReceiveMessageRequest,
     session: Arc<Session>,
     topic: Resource,
     wanted: SubscriptionData,
@@ -55,6 +55,9 @@ struct Poll<'a> {
     master: Master,
     wait: Duration,
     invisible_time: i64,
+    batch_size: i32,
+    auto_renew: bool,
+    attempt_id: Option<String>,
     _places: [SemaphorePermit<'a>; 2],
 }
 
@@ -63,38 +66,23 @@ type Taken<'a> = (RecordView<'a>, Delivery<'a>);
 pub(in crate::proxy) async fn receive(Call { caller, requests, responses }: &mut Call) -> Result<Code, Failure> {
     let (request, shared) = (requests.one().await?, caller.shared());
     // What comes before and after the wait is boxed, so that a poll that waits is small.
-    let poll = match Box::pin(Poll::check(caller, &request)).await {
+    let poll = match Box::pin(Poll::check(caller, request)).await {
         Ok(poll) => poll,
         Err(error) => return refuse(shared, responses, error).await,
     };
     let presence = poll.session.open_stream();
     let mut pop = pin!(poll.pop());
-    let outcome = tokio::select! {
+    let rest: BoxFuture<'_, _> = tokio::select! {
         biased;
-        answer = &mut pop => return match answer {
-            Ok(answer) => Box::pin(poll.deliver(&answer, responses)).await,
-            Err(error) => refuse(shared, responses, error).await,
-        },
-        () = responses.cancelled() => Err(Failure::Cancelled),
-        () = shared.env.tasks.cancelled() => refuse(shared, responses, nothing()).await,
+        answer = &mut pop => Box::pin(poll.deliver(answer, responses)),
+        () = responses.cancelled() => Box::pin(poll.abandon(pop, presence, responses)),
+        () = shared.env.tasks.cancelled() => Box::pin(poll.abandon(pop, presence, responses)),
     };
-    // The broker still has the poll, and may hide messages for it.
-    responses.end(outcome.as_ref().err());
-    let early = tokio::time::timeout(LINGER, &mut pop).await;
-    presence.break_off();
-    let answer = match early {
-        Ok(answer) => answer,
-        Err(_) => pop.await,
-    };
-    if let Ok(answer) = answer {
-        let body = answer.body.to_bytes();
-        Box::pin(poll.give_back(&poll.taken(&answer, &body)?)).await;
-    }
-    outcome
+    rest.await
 }
 
 impl<'a> Poll<'a> {
-    async fn check(caller: &'a Caller, request: &'a ReceiveMessageRequest) -> Result<Poll<'a>, Error> {
+    async fn check(caller: &'a Caller, request: ReceiveMessageRequest) -> Result<Box<Poll<'a>>, Error> {
         let (shared, session) = (caller.shared(), caller.session()?);
         let queue = request.message_queue.as_ref();
         let resource = queue.and_then(|queue| queue.topic.clone());
@@ -103,14 +91,7 @@ impl<'a> Poll<'a> {
         let asked = || invisible_millis(shared, request.invisible_duration, shared.options.invisible_min);
         let asked = (!request.auto_renew).then(asked).transpose()?;
         require!(request.batch_size > 0, BadRequest, "the batch size is {}", request.batch_size);
-        let places = [
-            caller
-                .peer
-                .long_polls
-                .try_acquire()
-                .map_err(|_| Error::Busy("half of grpcMaxConcurrentCallsPerConnection"))?,
-            shared.long_polls.try_acquire().map_err(|_| Error::Busy("limits.long_polls"))?,
-        ];
+        let places = places(caller)?;
         let route = shared.routes.topic(topic).await?;
         let broker = queue.and_then(|queue| queue.broker.as_ref()).map_or("", |broker| &broker.name);
         let mut master = route.to_read(broker).ok_or_else(|| no_queue(shared, topic, "readable"))?;
@@ -139,14 +120,29 @@ impl<'a> Poll<'a> {
             wait /= brokers as u32;
         }
         // A push consumer names none and gets the `consumeTimeoutMinute` of its group.
-        let invisible_time = asked.unwrap_or(i64::from(group.0.consume_timeout_minute.max(1)) * 60_000);
+        let invisible_time = asked.unwrap_or(group.consume_millis());
         let (topic, master) = (resource.unwrap_or_default(), master.clone());
-        Ok(Poll { caller, request, session, topic, wanted, group, master, wait, invisible_time, _places: places })
+        let ReceiveMessageRequest { batch_size, auto_renew, attempt_id, .. } = request;
+        Ok(Box::new(Poll {
+            caller,
+            batch_size,
+            auto_renew,
+            attempt_id,
+            session,
+            topic,
+            wanted,
+            group,
+            master,
+            wait,
+            invisible_time,
+            _places: places,
+        }))
     }
 
     async fn pop(&self) -> Result<Command, Error> {
-        let answer =
-            self.session.call(self.caller.shared(), &self.master, self.question()?, self.wait + POP_PATIENCE).await;
+        let link = self.session.link(self.caller.shared(), &self.master).await?;
+        let call = link.call(self.question()?, self.wait + POP_PATIENCE);
+        let answer = call.await.map_err(Error::from).and_then(success);
         answer.map_err(|error| match error {
             Error::Broker { code: response::PULL_NOT_FOUND | response::POLLING_TIMEOUT, .. } => nothing(),
             _ if self.session.has_ended() => nothing(),
@@ -158,7 +154,7 @@ impl<'a> Poll<'a> {
     /// answer shows which it was, so the two always differ.
     fn lease_time(&self) -> Option<i64> {
         let time = millis(self.caller.shared().options.lease_time);
-        self.request.auto_renew.then_some(time + i64::from(time == self.invisible_time))
+        self.auto_renew.then_some(time + i64::from(time == self.invisible_time))
     }
 
     fn question(&self) -> Result<Command, Error> {
@@ -166,7 +162,7 @@ impl<'a> Poll<'a> {
             consumer_group: &self.group.0.group_name,
             topic: &self.topic.name,
             queue_id: QueueId(-1),
-            max_msg_nums: self.request.batch_size.min(BATCH_MAX as i32),
+            max_msg_nums: self.batch_size.min(BATCH_MAX as i32),
             invisible_time: self.invisible_time,
             poll_time: millis(self.wait),
             born_time: self.caller.shared().wall().0,
@@ -174,7 +170,7 @@ impl<'a> Poll<'a> {
             exp_type: Some(&self.wanted.expression_type),
             exp: Some(&self.wanted.sub_string),
             order: self.group.0.consume_message_orderly,
-            attempt_id: self.request.attempt_id.as_deref().filter(|id| !id.is_empty()),
+            attempt_id: self.attempt_id.as_deref().filter(|id| !id.is_empty()),
         };
         let mut question = if self.group.lite_parent().is_some() {
             let PopRequest { consumer_group, topic, invisible_time, poll_time, born_time, attempt_id, .. } = pop;
@@ -209,9 +205,39 @@ impl<'a> Poll<'a> {
         Ok(taken.collect())
     }
 
-    async fn deliver(&self, answer: &Command, responses: &mut Responses) -> Result<Code, Failure> {
+    /// The client has cancelled the call, or the Proxy stops. The broker still has the poll, and may hide messages for it.
+    async fn abandon(
+        &self,
+        mut pop: impl Future<Output = Result<Command, Error>> + Unpin,
+        presence: Presence<'_>,
+        responses: &mut Responses,
+    ) -> Result<Code, Failure> {
+        let shared = self.caller.shared();
+        let outcome = match shared.env.tasks.is_cancelled() {
+            true => refuse(shared, responses, nothing()).await,
+            false => Err(Failure::Cancelled),
+        };
+        responses.end(outcome.as_ref().err());
+        let early = tokio::time::timeout(LINGER, &mut pop).await;
+        presence.break_off();
+        let answer = match early {
+            Ok(answer) => answer,
+            Err(_) => pop.await,
+        };
+        if let Ok(answer) = answer {
+            let body = answer.body.to_bytes();
+            self.give_back(&self.taken(&answer, &body)?).await;
+        }
+        outcome
+    }
+
+    async fn deliver(&self, answer: Result<Command, Error>, responses: &mut Responses) -> Result<Code, Failure> {
+        let answer = match answer {
+            Ok(answer) => answer,
+            Err(error) => return refuse(self.caller.shared(), responses, error).await,
+        };
         let (shared, body) = (self.caller.shared(), answer.body.to_bytes());
-        let taken = match self.taken(answer, &body) {
+        let taken = match self.taken(&answer, &body) {
             Ok(taken) => self.sift(taken).await,
             Err(error) => return refuse(shared, responses, error).await,
         };
@@ -251,16 +277,16 @@ impl<'a> Poll<'a> {
         append(Content::Status(Code::Ok.into()), &mut out);
         let (mut count, mut why_none) = (0, nothing());
         for (record, delivery) in taken {
-            let mut message = message::delivered(record, body, self.topic.clone());
+            let mut message = message::delivered(record, body, self.topic.clone(), self.caller.language);
             let system = message.system_properties.get_or_insert_default();
-            system.receipt_handle = Some(delivery.receipt.to_string());
+            system.receipt_handle = Some(delivery.receipt.text());
             system.invisible_duration = Some(api::Duration::of_millis(delivery.receipt.handle.invisible_time));
             if let Err(error) = charge.grow(record.bytes.len().max(message.body.len())) {
                 why_none = error;
                 break;
             }
             let carrier = Arc::downgrade(&self.caller.peer);
-            if self.request.auto_renew && !self.session.lease(delivery, carrier, shared.steady()) {
+            if self.auto_renew && !self.session.lease(delivery, carrier, shared.steady()) {
                 break;
             }
             append(Content::Message(message), &mut out);
@@ -276,6 +302,14 @@ impl<'a> Poll<'a> {
             comes_again(delivery.change(self.caller.shared(), Change::GIVE_BACK).await.err());
         }
     }
+}
+
+/// One among the polls of the connection, and one among all.
+fn places(caller: &Caller) -> Result<[SemaphorePermit<'_>; 2], Error> {
+    Ok([
+        caller.peer.long_polls.try_acquire().map_err(|_| Error::Busy("half of grpcMaxConcurrentCallsPerConnection"))?,
+        caller.shared().long_polls.try_acquire().map_err(|_| Error::Busy("limits.long_polls"))?,
+    ])
 }
 
 /// How long the broker is to hold the poll.

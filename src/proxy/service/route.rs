@@ -78,7 +78,8 @@ fn queue(topic: &Option<Resource>, share: &Share, id: Option<u16>, endpoints: &E
     }
 }
 
-/// The advertised address, else the client's access point, else where its call went.
+/// The advertised address, else the client's access point, else where its call arrived. A list stays whole: clients turn to its next address at
+/// once, but ask for a new route only after 30 s, or never.
 fn endpoints(caller: &Caller, used: Option<&Endpoints>) -> Result<Endpoints, Error> {
     let shared = caller.shared();
     if let Some(advertised) = endpoints_at(&shared.options.advertised) {
@@ -87,7 +88,6 @@ fn endpoints(caller: &Caller, used: Option<&Endpoints>) -> Result<Endpoints, Err
     let mut endpoints = used
         .filter(|used| !used.addresses.is_empty())
         .cloned()
-        .or_else(|| endpoints_at(&caller.authority))
         .or_else(|| endpoints_at(&caller.peer.local.to_string()))
         .unwrap_or_default();
     let fits = endpoints.addresses.len() <= ADDRESSES_MAX

@@ -35,6 +35,10 @@ pub(super) struct Lease {
 }
 
 impl Lease {
+    pub(super) fn is_renewable(&self) -> bool {
+        self.is_renewed && !self.is_pending && self.carrier.strong_count() > 0
+    }
+
     pub(super) fn delivery(&self) -> Result<Delivery<'_>, Error> {
         let receipt = Receipt::parse(&self.receipt)?;
         Ok(Delivery { group: &self.group, topic: &self.topic, lite_topic: self.lite_topic.as_deref(), receipt })
@@ -72,10 +76,7 @@ impl Leases {
         if self.0.is_empty() {
             self.0.shrink_to_fit();
         }
-        self.begin_changes(&|lease| {
-            let may_go_on = lease.is_renewed && lease.carrier.strong_count() > 0 && now < lease.began + longest;
-            may_go_on && !lease.is_pending && lease.ends <= now + term / 2
-        })
+        self.begin_changes(&|lease| lease.is_renewable() && now < lease.began + longest && lease.ends <= now + term / 2)
     }
 
     /// The chosen ones, broker by broker, so that one that hangs holds up no other.

@@ -69,12 +69,20 @@ impl Session {
         command: Command,
         patience: Duration,
     ) -> Result<Command, Error> {
+        success(self.link(shared, master).await?.call(command, patience).await?)
+    }
+
+    /// That connection, made now if there is none.
+    pub(in crate::proxy) async fn link(
+        self: &Arc<Self>,
+        shared: &Shared,
+        master: &Master,
+    ) -> Result<Connection, Error> {
         let known = find(&mut self.state().links, master);
-        let connection = match known {
-            Some(connection) => connection,
-            None => Box::pin(self.connect(shared, master)).await?,
-        };
-        success(connection.call(command, patience).await?)
+        match known {
+            Some(connection) => Ok(connection),
+            None => Box::pin(self.connect(shared, master)).await,
+        }
     }
 
     pub(in crate::proxy) fn interest(&self) -> Interest {
@@ -142,7 +150,11 @@ impl Session {
     }
 
     async fn connect(self: &Arc<Self>, shared: &Shared, master: &Master) -> Result<Connection, Error> {
-        let relay = Relay { session: Arc::downgrade(self), broker: Arc::clone(&master.name), env: shared.env.clone() };
+        let relay = Relay {
+            session: Arc::downgrade(self),
+            broker: Arc::clone(&master.name),
+            clock: Arc::clone(&shared.env.clock),
+        };
         let connection = shared.brokers.link(master, self.remote, Arc::new(relay)).await?;
         let link = Link { address: Arc::clone(&master.address), connection: connection.clone() };
         let mut state = self.state();
@@ -150,6 +162,7 @@ impl Session {
             return Ok(faster);
         }
         if !state.has_ended {
+            state.links.reserve_exact(1);
             state.links.push(link);
         }
         Ok(connection)

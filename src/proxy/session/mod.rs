@@ -1,7 +1,7 @@
 //! What the Proxy knows of a client while it is there.
 //!
 //! ```text
-//! client <--telemetry-- relay <--checks, questions of tools-- links: one connection to each of its brokers, for heartbeats and long polls
+//! client <-- outlet <-- relay <--checks, questions of tools-- links: one connection to each of its brokers, for heartbeats and long polls
 //!                       leases: what a push consumer holds       upkeep: renews leases, repeats heartbeats, ends sessions
 //! ```
 //!
@@ -9,23 +9,23 @@
 
 mod leases;
 mod links;
+mod outlet;
 mod relay;
 mod upkeep;
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
-use bytes::Bytes;
 use hashbrown::HashMap;
-use tokio::sync::mpsc;
 
 use super::budget::Account;
 use super::receipts::Delivery;
 use super::{Error, locked};
+use outlet::Outlet;
 
 pub(super) use links::Interest;
-pub(super) use upkeep::{end, look_after};
+pub(super) use upkeep::{end, look_after, renew_last};
 
 /// The clients by their ids.
 pub(super) struct Sessions {
@@ -51,7 +51,7 @@ struct State {
     /// One of them was broken off.
     is_leaving: bool,
     has_ended: bool,
-    outlets: Vec<Outlet>,
+    outlets: Vec<Weak<Outlet>>,
     questions: Vec<relay::Question>,
     interest: Interest,
     links: Vec<links::Link>,
@@ -60,13 +60,6 @@ struct State {
     is_announcing: bool,
     leases: leases::Leases,
     turns: usize,
-}
-
-/// The way into a telemetry stream.
-pub(super) struct Outlet {
-    /// Boxed, as an empty channel has room for 32.
-    pub(super) frames: mpsc::Sender<Box<Bytes>>,
-    pub(super) account: Arc<Account>,
 }
 
 /// An open stream, which shows that its client is there.
@@ -130,12 +123,13 @@ impl Session {
     }
 
     /// From now on the client is told things there.
-    pub(super) fn listen(&self, outlet: Outlet) {
-        let mut state = self.state();
-        state.outlets.retain(|outlet| !outlet.frames.is_closed());
+    pub(super) fn listen(&self, account: &Arc<Account>) -> Arc<Outlet> {
+        let (outlet, mut state) = (Arc::new(Outlet::new(account)), self.state());
+        state.outlets.retain(|outlet| outlet.strong_count() > 0);
         if !state.has_ended {
-            state.outlets.push(outlet);
+            state.outlets.push(Arc::downgrade(&outlet));
         }
+        outlet
     }
 
     pub(super) fn is_listening(&self) -> bool {
@@ -159,8 +153,8 @@ impl Session {
 }
 
 impl State {
-    fn outlet(&self) -> Option<&Outlet> {
-        self.outlets.iter().rfind(|outlet| !outlet.frames.is_closed())
+    fn outlet(&self) -> Option<Arc<Outlet>> {
+        self.outlets.iter().rev().find_map(Weak::upgrade)
     }
 }
 

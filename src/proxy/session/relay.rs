@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::Session;
 use crate::dispatch::not_supported;
-use crate::env::Env;
+use crate::env::Clock;
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::protocol::headers::client::ConsumerRunningInfoRequest;
@@ -30,7 +30,7 @@ const QUESTIONS_MAX: usize = 16;
 pub(super) struct Relay {
     pub(super) session: Weak<Session>,
     pub(super) broker: Arc<str>,
-    pub(super) env: Env,
+    pub(super) clock: Arc<dyn Clock>,
 }
 
 /// A broker waits for what the client says; it gets an error when this is dropped.
@@ -54,7 +54,7 @@ impl Service for Relay {
             Ok(Step::Answer(answer)) => reply.answer(answer),
             Ok(Step::Tell(told)) => session.tell(told, None),
             Ok(Step::Ask(told)) => {
-                let until = self.env.clock.monotonic() + QUESTION_PATIENCE;
+                let until = self.clock.monotonic() + QUESTION_PATIENCE;
                 session.tell(told, Some(Question { nonce, reply, until }));
             }
             Err(error) => {
@@ -133,8 +133,7 @@ impl Session {
     fn tell(&self, told: Told, question: Option<Question>) {
         let frame = framed(&TelemetryCommand { status: Some(Code::Ok.into()), command: Some(told) });
         let mut state = self.state();
-        let Some(outlet) = state.outlet() else { return };
-        let is_told = outlet.account.hold(frame).is_ok_and(|frame| outlet.frames.try_send(frame.into()).is_ok());
+        let is_told = state.outlet().is_some_and(|outlet| outlet.push(frame));
         if is_told && state.questions.len() < QUESTIONS_MAX {
             state.questions.extend(question);
         }
@@ -151,5 +150,5 @@ impl Session {
 fn message_in(command: &Command) -> Result<api::Message, Error> {
     let body = command.body.to_bytes();
     let record = RecordView::parse(&body, BodyCrc::Trust).map_err(Error::unreadable)?;
-    Ok(message::delivered(&record, &body, record.topic.into()))
+    Ok(message::delivered(&record, &body, record.topic.into(), crate::protocol::codes::language::OTHER))
 }

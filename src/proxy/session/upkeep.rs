@@ -8,7 +8,7 @@ use super::leases::Lease;
 use crate::env::TaskKind;
 use crate::proxy::api::Code;
 use crate::proxy::receipts::Change;
-use crate::proxy::{Error, Shared, locked, millis};
+use crate::proxy::{Error, Shared, catalogue, locked, millis};
 
 /// How often sessions are looked at, unless leases are shorter than four times that.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -41,12 +41,20 @@ fn look_at(shared: &Arc<Shared>, session: &Arc<Session>, now: Duration) {
         return end(shared, session, Change { suspend: false, ..Change::GIVE_BACK });
     }
     state.questions.retain(|question| now < question.until);
-    for due in state.leases.due(now, options.lease_time, options.renew_max) {
-        let change = Change { millis: millis(options.lease_time), suspend: false, is_own: true };
-        shared.spawn(TaskKind::Proxy, change_all(Arc::clone(shared), Arc::clone(session), due, change));
-    }
+    let due = state.leases.due(now, options.lease_time, options.renew_max);
+    start_changes(shared, session, due, Change::renewal(millis(options.lease_time)));
     drop(state);
     session.announce(shared, now);
+}
+
+/// Before the Proxy stops. The next one will not know what consumers hold, so they get their group's whole time for it.
+pub(in crate::proxy) async fn renew_last(shared: &Arc<Shared>) {
+    for session in shared.sessions.all().into_iter().filter(|session| session.leased() > 0) {
+        let Some(group) = session.interest().group else { continue };
+        let Ok(group) = catalogue::group(shared, &group, None, Duration::MAX).await else { continue };
+        let change = Change::renewal(group.consume_millis().max(millis(shared.options.lease_time)));
+        start_changes(shared, &session, session.state().leases.begin_changes(&Lease::is_renewable), change);
+    }
 }
 
 /// Forgets a client, and makes this change to the messages that it still holds.
@@ -57,9 +65,13 @@ pub(in crate::proxy) fn end(shared: &Arc<Shared>, session: &Arc<Session>, change
     }
     table.remove(&session.id);
     drop(table);
-    state.outlets.clear();
+    state.outlets.drain(..).filter_map(|outlet| outlet.upgrade()).for_each(|outlet| outlet.news.notify_one());
     state.links.clear();
-    for held in state.leases.begin_changes(&|_| true) {
+    start_changes(shared, session, state.leases.begin_changes(&|_| true), change);
+}
+
+fn start_changes(shared: &Arc<Shared>, session: &Arc<Session>, by_broker: Vec<Vec<Lease>>, change: Change) {
+    for held in by_broker {
         shared.spawn(TaskKind::Proxy, change_all(Arc::clone(shared), Arc::clone(session), held, change));
     }
 }

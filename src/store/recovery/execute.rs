@@ -19,10 +19,11 @@ use super::super::told;
 use super::super::upkeep::TAIL_UNITS_MAX;
 use super::deleted;
 use super::index::load_index;
-use super::mending::Verdict;
+use super::mending::{NextNumbers, Verdict};
 use super::plan::{self, Evidence, Plan};
 use super::{Phase, Progress};
 use crate::env::Disk;
+use crate::ordered::Sorting;
 use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::protocol::record::BodyCrc;
 
@@ -65,7 +66,7 @@ pub(super) struct Recovery<'a> {
     /// The disk has no room for queues and index: what belongs there stays in memory, so that the store opens and is read.
     is_crammed: bool,
     /// What the group of this log has committed, as far as it is known.
-    committed: Option<PhysicalOffset>,
+    pub(super) committed: Option<PhysicalOffset>,
     /// The queues hold everything below.
     dispatched: PhysicalOffset,
     /// The first record that was lost.
@@ -196,7 +197,7 @@ impl Recovery<'_> {
     fn load(&mut self, plan: &Plan) -> Result<(), Error> {
         let first = PhysicalOffset(self.evidence.first);
         self.shortened = self.shared.queues.load(self.disk, plan.start, first)?;
-        self.shared.queues.told.load(self.disk, &self.shared.queues)?;
+        self.shared.queues.told.load(self.disk, &self.shared.queues, first)?;
         self.unsynced_files.clear();
         self.tail_units = 0;
         if self.shared.index.is_enabled() {
@@ -216,7 +217,7 @@ impl Recovery<'_> {
         let files_end = PhysicalOffset(self.evidence.end);
         let crc = if self.shared.options.store.check_crc_on_recover { BodyCrc::Check } else { BodyCrc::Trust };
         let (mut position, mut newest_time, mut records) = (start, None, 0);
-        let mut window = bytes::Bytes::new();
+        let (mut window, mut numbers) = (bytes::Bytes::new(), NextNumbers::new());
         self.progress.scan(files_end - start);
         // What a group has not committed stays out of the queues, but not what they have lost.
         let until = self.committed.map_or(files_end, |committed| committed.max(start));
@@ -228,6 +229,11 @@ impl Recovery<'_> {
                     break;
                 }
                 Found::Record(record) if self.is_nameless(&record)? => window = bytes::Bytes::new(),
+                Found::Record(record)
+                    if position >= until && self.judge_uncommitted(&record, &mut numbers)? == Verdict::Mended =>
+                {
+                    window = bytes::Bytes::new();
+                }
                 Found::Record(record) => {
                     if position < until
                         && let Err(gap) = self.dispatch(&record, Numbering::Recovered)?
@@ -366,7 +372,7 @@ impl Recovery<'_> {
         self.shared.set_recovered(end, self.dispatched);
         if !self.shortened.is_empty() {
             self.write_tails(Some(TailsDue::All))?;
-            self.shortened.sort_unstable_by_key(|queue| queue.serial);
+            self.shortened.order_by_key(|queue| queue.serial);
             self.shortened.dedup_by_key(|queue| queue.serial);
             for queue in &self.shortened {
                 self.shared.queues.trim(self.disk, queue)?;

@@ -13,14 +13,15 @@ use std::ops::ControlFlow;
 
 use super::super::consume_queue::GAP_UNITS_MAX;
 use super::super::damage::{self, Mended};
-use super::super::dispatch::Gap;
+use super::super::dispatch::{self, Gap};
 use super::super::error::Error;
 use super::super::layout;
 use super::super::lost;
 use super::super::record::{self, Found};
 use super::super::walk::walk;
 use super::execute::Recovery;
-use crate::protocol::ids::PhysicalOffset;
+use crate::ordered::OrderedMap;
+use crate::protocol::ids::{PhysicalOffset, QueueId};
 use crate::protocol::record::{BLANK_SIZE, BodyCrc, RECORD_SIZE_MIN, RecordHead, RecordView};
 use crate::protocol::sys_flag;
 
@@ -41,7 +42,46 @@ pub(super) enum Verdict {
     Mended,
 }
 
+/// The next number of each queue by records that are read and stay out of the queues, and whether it is sure: one number alone may be the damaged one.
+pub(super) type NextNumbers = OrderedMap<(String, QueueId), (i64, bool)>;
+
 impl Recovery<'_> {
+    /// Looks at the number of a record that its group is not known to have committed. Dispatch will believe it later, and a damaged one would
+    /// cost its queue all older messages.
+    pub(super) fn judge_uncommitted(
+        &mut self,
+        record: &RecordView<'_>,
+        next: &mut NextNumbers,
+    ) -> Result<Verdict, Error> {
+        if !dispatch::has_place(record) {
+            return Ok(Verdict::Right);
+        }
+        let (topic, queue, found) = (record.topic, record.queue_id, record.queue_offset);
+        let next = next.entry((topic.to_owned(), queue)).or_insert_with(|| {
+            let range = self.shared.queues.get(topic, queue).map(|queue| queue.range()).unwrap_or_default();
+            (range.max.0, range.min < range.max)
+        });
+        let (expected, is_sure) = *next;
+        // A topic that was made anew begins with 0.
+        let is_doubtful = is_sure
+            && found.0 != expected
+            && (found.0 != 0 || expected.count_ones() == 1 && self.next_number(record)? == Some(expected + 1));
+        if is_doubtful
+            && self.judge(record, &Gap { topic: topic.to_owned(), queue, expected, found })? == Verdict::Mended
+        {
+            return Ok(Verdict::Mended);
+        }
+        *next = (found.0.saturating_add(1), found.0 == expected);
+        Ok(Verdict::Right)
+    }
+
+    /// A group's log that has lost no record has no gaps, but for a single message whose topic or queue is damaged.
+    fn is_turned_bit(&self, gap: &Gap) -> Result<bool, Error> {
+        let (differing, lost) = (gap.found.0 ^ gap.expected, self.shared.options.store.lost_messages());
+        let may_be = self.committed.is_some() && differing.count_ones() == 1 && differing != 1;
+        Ok(may_be && !lost::any_from(self.disk, &lost, PhysicalOffset(0))?)
+    }
+
     /// Looks twice at a record whose number does not follow.
     pub(super) fn judge(&mut self, record: &RecordView<'_>, gap: &Gap) -> Result<Verdict, Error> {
         self.doubts += 1;
@@ -54,6 +94,7 @@ impl Recovery<'_> {
         let is_right = match next {
             Some(next) if next == found + 1 => true,
             Some(next) if next == gap.expected || next == gap.expected + 1 => false,
+            _ if self.is_turned_bit(gap)? => false,
             // Nobody knows. Believing it must not cost the queue what it has.
             _ => found > gap.expected && found - gap.expected <= GAP_UNITS_MAX,
         };

@@ -8,12 +8,13 @@ use std::path::PathBuf;
 use bytes::{Buf, BufMut};
 
 use super::progress::{Progress, Tick};
+use super::remarks::Remarks;
 use super::timer_log;
 use super::unit::{Place, Unit};
 use crate::env::Disk;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::timer::TimerCheckpoint;
-use crate::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
+use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::topic_name::WHEEL_TIMER;
 use crate::store::error::Error;
 use crate::store::shared::Shared;
@@ -30,6 +31,8 @@ pub struct Heard {
     pub(super) escaped: Escaped,
     /// Java's count of changes; none of what this broker has delivered itself.
     pub(super) version: Option<DataVersion>,
+    /// Java has delivered the slots before.
+    pub(super) last_read: Millis,
 }
 
 /// How far a slave of ours has come that acted for its master. It has left some timers out, so the master goes through all of them again.
@@ -41,6 +44,11 @@ pub(super) struct Escaped {
 }
 
 impl Escaped {
+    /// Of this broker's own time as a slave.
+    pub(super) fn own(progress: Progress) -> Escaped {
+        Escaped { progress, first: QueueOffset(0) }
+    }
+
     pub(super) fn covers(&self, unit: &Unit) -> bool {
         unit.offset >= self.first && self.progress.covers(unit.tick, unit.offset)
     }
@@ -70,7 +78,7 @@ impl Heard {
         let mut heard = Heard { version: Some(java.version), ..Heard::default() };
         match ours.try_get_i64() {
             Ok(first) => heard.escaped = Escaped { progress: Progress::decode(ours)?, first: QueueOffset(first) },
-            Err(_) => heard.progress = progress_of(&java),
+            Err(_) => (heard.progress, heard.last_read) = (progress_of(&java), java.last_read),
         }
         Some(heard)
     }
@@ -79,6 +87,7 @@ impl Heard {
         self.progress.merge(&other.progress);
         self.escaped.merge(&other.escaped, QueueOffset(i64::MAX));
         self.version = self.version.max(other.version);
+        self.last_read = self.last_read.max(other.last_read);
     }
 }
 
@@ -99,6 +108,9 @@ pub(super) struct Checkpoint {
     /// `mappedFileSizeTimerLog` and `timerPrecisionMs` of the timer log; zeros when that is not to be used.
     pub(super) form: [i64; 2],
     pub(super) heard: Progress,
+    /// The checksum of the snapshot that belongs to this timer log.
+    pub(super) snapshot: u32,
+    pub(super) remarks: Remarks,
 }
 
 impl Checkpoint {
@@ -118,7 +130,17 @@ impl Checkpoint {
             (PhysicalOffset(number()?), Place(number()?), [number()?, number()?], number()?);
         let (heard, mut rest) = ours.split_at_checked(usize::try_from(len).ok()?)?;
         let is_ours = crc32fast::hash(&bytes[..bytes.len() - rest.len()]) == rest.try_get_u32().ok()?;
-        is_ours.then_some(Checkpoint { java, position, oldest, form, heard: Progress::decode(heard)? })
+        let snapshot = rest.try_get_u32().unwrap_or_default();
+        let remarks = Remarks::decode(rest).unwrap_or_default();
+        is_ours.then_some(Checkpoint {
+            java,
+            position,
+            oldest,
+            form,
+            heard: Progress::decode(heard)?,
+            snapshot,
+            remarks,
+        })
     }
 
     pub(super) fn save(&self, shared: &Shared, disk: &dyn Disk) -> Result<(), Error> {
@@ -126,6 +148,8 @@ impl Checkpoint {
         let numbers = [self.position.0, self.oldest.0, self.form[0], self.form[1], heard.len() as i64];
         bytes.extend(numbers.into_iter().flat_map(i64::to_be_bytes).chain(heard));
         bytes.put_u32(crc32fast::hash(&bytes));
+        bytes.put_u32(self.snapshot);
+        bytes.extend(self.remarks.encode());
         bytes.resize(bytes.len().max(FILE_BYTES), 0);
         let (path, dir) = (path(shared), shared.options.store.config_dir());
         disk.create_dir(&dir).and_then(|()| disk.replace(&path, &bytes, None)).map_err(Error::io("write", &path))
@@ -133,15 +157,22 @@ impl Checkpoint {
 
     /// What holds when the timer log is to be made anew.
     pub(super) fn without_log(mut self, shared: &Shared) -> Checkpoint {
-        self.heard.limit(shared.queues.get(WHEEL_TIMER, QueueId(0)).map(|queue| queue.range().max).unwrap_or_default());
+        let end = shared.queues.get(WHEEL_TIMER, QueueId(0)).map(|queue| queue.range().max).unwrap_or_default();
+        self.heard.limit(end);
+        self.remarks.escaped.limit(end);
         let java = TimerCheckpoint { log_flushed: 0, queue_offset: 0, master_queue_offset: 0, ..self.java };
-        Checkpoint { java, heard: self.heard, ..Checkpoint::default() }
+        Checkpoint { java, heard: self.heard, remarks: self.remarks, ..Checkpoint::default() }
     }
 
     /// The answer to code 60 of a broker whose timer topic begins with `first`. Brokers of ours learn the rest from the log, and only
     /// together with the messages.
     pub(super) fn answer(&self, first: QueueOffset) -> Vec<u8> {
-        [self.java.encode(), first.0.to_be_bytes().into(), self.heard.encode()].concat()
+        let mut java = self.java;
+        // A Java master knows no exceptions. With a version below its own it goes on where it was.
+        if self.remarks.has_gaps() {
+            java.version.state_version = -1;
+        }
+        [java.encode(), first.0.to_be_bytes().into(), self.heard.encode()].concat()
     }
 }
 

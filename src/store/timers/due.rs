@@ -282,6 +282,31 @@ impl Wheel {
         Ok(())
     }
 
+    /// Keeps Java from the timers of a slot that it has rolled: in its own wheel only the newest record of each had a unit there.
+    pub(super) fn mark_replaced(&mut self, time: Millis, slot: Slot) -> Result<(), Error> {
+        let mut open = OpenTick::new(Tick::new(time, false), slot);
+        // Twice, since an earlier record that was copied forward stands behind the one that replaces it.
+        for marks in [false, true] {
+            let mut next = Some(slot.last).filter(|last| *last >= self.log.start());
+            while let Some(place) = next {
+                let unit = self.log.back(place)?;
+                let matters = if marks { !open.rolled.is_empty() } else { unit.is_rolled };
+                if matters
+                    && !(unit.is_recall || unit.is_far)
+                    && let Some(record) = self.record_of(&unit)?
+                {
+                    if !marks {
+                        open.note(&record);
+                    } else if open.cancels(&record) {
+                        self.log.mark_done(place)?;
+                    }
+                }
+                next = unit.previous;
+            }
+        }
+        Ok(())
+    }
+
     /// The record of a timer, unless it is another broker's to deliver. What POP keeps in timers speaks of this broker's queues and never escapes.
     fn own_record(&mut self, unit: &Unit, delivery: Delivery) -> Result<Option<Bytes>, Error> {
         let stays = |record: &[u8]| {
@@ -292,7 +317,7 @@ impl Wheel {
         Ok(self.record_of(unit)?.filter(|record| match delivery {
             Delivery::Append => !self.escaped.covers(unit) || stays(record),
             Delivery::Escape if stays(record) => {
-                self.leaves_out();
+                self.leaves_out(unit);
                 false
             }
             Delivery::Escape => true,

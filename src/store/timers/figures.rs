@@ -71,6 +71,19 @@ impl Figures {
         })
     }
 
+    /// Timers that wait, by the hash of their topic.
+    pub(super) fn waiting(&self) -> Vec<(i32, i64)> {
+        self.topics.iter().map(|(topic, timers)| (*topic, timers.waiting)).filter(|(_, count)| *count != 0).collect()
+    }
+
+    /// Those waited before the start.
+    pub(super) fn restore(&mut self, waiting: &[(i32, i64)]) {
+        for (topic, count) in waiting {
+            self.all.waiting += count;
+            self.topics.entry(*topic).or_default().waiting = *count;
+        }
+    }
+
     /// A unit is in the wheel; `is_new` when it was not before the start.
     pub(super) fn entered(&mut self, unit: &Unit, is_new: bool) {
         for timers in [&mut self.all, self.topics.entry(unit.topic_hash).or_default()] {

@@ -11,7 +11,7 @@
 //! *heard* and kept in `config/timercheck`, until a leader has written it into the log.
 //!
 //! The files are Java's, and Java goes on with them. Those that Java has written to are made anew from the log. All work is done by one job at a time,
-//! in bounded steps; memory grows with the slots that are in use, not with the timers.
+//! in bounded steps; memory and the time of a start (snapshot.rs) grow with the slots that are in use, not with the timers.
 //!
 //! Invariants: no timer is handed out before its time, nor before all that was confirmed by then is indexed, since that may recall it; progress
 //! stands behind the messages that it speaks of; the checkpoint speaks only of a log that is durable; a store without timers has no wheel.
@@ -21,7 +21,9 @@ mod due;
 mod figures;
 mod owner;
 mod progress;
+mod remarks;
 mod slots;
+mod snapshot;
 mod timer_log;
 mod torn;
 mod unit;

@@ -85,6 +85,10 @@ impl Step {
             wheel.hear(heard);
         }
         let has_more = wheel.advance(self.now.wall)?;
+        if self.delivery == Some(Delivery::Append) && wheel.takes_back(disk)? {
+            self.heard = self.wheel.take().map(|wheel| Heard { escaped: wheel.escaped, ..Heard::default() });
+            return self.try_run(disk);
+        }
         self.view.shared.timers.set_delivered_until(wheel.delivered_until());
         if self.delivery.is_some() {
             wheel.finish_torn()?;

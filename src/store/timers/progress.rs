@@ -86,6 +86,13 @@ impl Progress {
         self.shorten();
     }
 
+    /// Nothing is done with from this tick on.
+    pub(super) fn forget_from(&mut self, tick: Tick) {
+        self.steps.retain(|(from, _)| *from < tick);
+        self.steps.push((tick, QueueOffset(0)));
+        self.shorten();
+    }
+
     fn shorten(&mut self) {
         let mut before = QueueOffset(0);
         self.steps.retain(|(_, below)| std::mem::replace(&mut before, *below) != *below);
@@ -116,6 +123,7 @@ mod tests {
     use super::*;
 
     proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..Default::default() })]
         #[test]
         fn it_says_what_a_table_of_all_ticks_would(raises in vec((0..12_i64, 0..12_i64, 0..6_i64), 0..8), end in 0..7_i64) {
             let mut progress = Progress::default();

@@ -1,6 +1,6 @@
 //! The slots that are in use, and the file `timerwheel` (Java: `TimerWheel`).
 //!
-//! The file is written for Java and never read: a start finds the slots in the timer log. Java too mends it from the last two files of that log, so it
+//! The file is written for Java and never read: it says less than `snapshot.rs`. Java mends it from the last two files of the timer log, so it
 //! is enough to write it when one of them is full, and at a stop.
 
 use std::path::Path;
@@ -30,7 +30,7 @@ pub(super) struct Slot {
     pub(super) last: Place,
     pub(super) units: i32,
     /// One behind the newest timer of each half.
-    ends: [QueueOffset; 2],
+    pub(super) ends: [QueueOffset; 2],
 }
 
 impl Slot {

@@ -163,9 +163,17 @@ impl TimerLog {
         self.with_file("write", place, |file, at| file.write_all_at(at + MAGIC_AT as u64, &MAGIC_DONE.to_be_bytes()))
     }
 
+    pub(super) fn file_units(&self) -> usize {
+        len(self.file_bytes / UNIT)
+    }
+
+    pub(super) fn has_file_before(&self, place: Place) -> bool {
+        self.saved.start.0 + self.file_bytes < place.0
+    }
+
     /// Deletes the files that end before a place. The last one stays, by which Java finds the end.
     pub(super) fn delete_before(&mut self, place: Place) -> Result<(), Error> {
-        while self.saved.start.0 + self.file_bytes < place.0 {
+        while self.has_file_before(place) {
             let base = self.saved.start.0;
             self.saved.start = Place(base + self.file_bytes);
             self.files.remove(FileId::Timer(base), &self.path_of(base))?;

@@ -115,6 +115,7 @@ mod tests {
     use super::*;
 
     proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..Default::default() })]
         #[test]
         fn a_unit_comes_back_unless_a_bit_of_it_changes(
             numbers in proptest::array::uniform4(0..1_i64 << 44),

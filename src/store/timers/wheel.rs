@@ -6,7 +6,9 @@ use super::checkpoint::{Checkpoint, Escaped, Heard};
 use super::due::OpenTick;
 use super::figures::Figures;
 use super::progress::{Progress, Tick};
+use super::remarks;
 use super::slots::{self, Slot, Slots};
+use super::snapshot::Snapshot;
 use super::timer_log::TimerLog;
 use super::torn::OPENS_BATCH;
 use super::unit::{Place, Unit};
@@ -32,6 +34,12 @@ const PROGRESS_RECORDS: i64 = 4;
 const IDLE_MILLIS: i64 = 10_000;
 /// Changes that a Java master may have counted after this slave last heard of it: one a second.
 const LEAD_OF_ACTING: i64 = 60;
+/// A snapshot is written when so many units for each slot have come or gone: it costs less than they did.
+const SNAPSHOT_CHANGES: usize = 2;
+/// And so often for each file of the timer log at most.
+const FILE_SNAPSHOTS_MAX: usize = 64;
+/// Timers that a stop looks through for those that Java has rolled; each may be a read of the disk.
+const ROLLED_UNITS_MAX: i64 = 20_000;
 
 pub(super) struct Wheel {
     pub(super) view: View,
@@ -66,6 +74,8 @@ pub(super) struct Wheel {
     pub(super) open: Vec<OpenTick>,
     checkpoint: Checkpoint,
     figures: Figures,
+    /// Units that have come or gone since the last snapshot.
+    changes: usize,
     is_dirty: bool,
     saved_at: Option<Moment>,
     /// What it needs of the log after a crash.
@@ -92,7 +102,7 @@ impl Wheel {
             slots::delete(disk, &shared.options.store.root)?;
             checkpoint.form = form;
         }
-        Ok(Wheel {
+        let mut wheel = Wheel {
             log: TimerLog::open(
                 shared,
                 disk,
@@ -109,20 +119,34 @@ impl Wheel {
             next_progress: QueueOffset(0),
             open_batch: None,
             done: checkpoint.heard.clone(),
-            escaped: Escaped::default(),
+            escaped: Escaped::own(checkpoint.remarks.escaped.clone()),
             lacks_some: false,
             oldest: checkpoint.oldest,
             oldest_unit: None,
             finished: Vec::new(),
             open: Vec::new(),
             figures: Figures::default(),
+            changes: 0,
             is_dirty: true,
             saved_at: None,
             need: Need::default(),
             checkpoint,
             options,
             view,
-        })
+        };
+        wheel.restore(disk);
+        Ok(wheel)
+    }
+
+    /// Goes back to the snapshot, if all units since then are still there.
+    fn restore(&mut self, disk: &dyn Disk) {
+        if let Some((snapshot, slots)) = Snapshot::load(self.checkpoint.snapshot, &self.view.shared, disk)
+            && snapshot.units.start >= self.log.start()
+        {
+            (self.oldest, self.loaded) = (snapshot.units.start, snapshot.units.end);
+            (self.slots, self.newest) = (slots, snapshot.newest);
+            self.figures.restore(&snapshot.waiting);
+        }
     }
 
     /// One step towards the end of the log. Whether there is more to do at once.
@@ -174,7 +198,8 @@ impl Wheel {
         Ok(())
     }
 
-    pub(super) fn hear(&mut self, Heard { mut progress, escaped, version }: Heard) {
+    pub(super) fn hear(&mut self, Heard { mut progress, escaped, version, last_read }: Heard) {
+        self.checkpoint.remarks.close_gaps(last_read);
         self.escaped.merge(&escaped, self.queue().max);
         let own = &mut self.checkpoint.java.version;
         *own = version.map_or(*own, |version| version.max(*own));
@@ -192,9 +217,23 @@ impl Wheel {
         self.saved_at = self.saved_at.filter(|_| version.is_some());
     }
 
-    /// This slave leaves a timer to its master. One of Java knows no exceptions, and is not to take its checkpoint at all.
-    pub(super) fn leaves_out(&mut self) {
-        self.checkpoint.java.version.state_version = -1;
+    /// This slave leaves a timer to its master.
+    pub(super) fn leaves_out(&mut self, unit: &Unit) {
+        remarks::include(&mut self.checkpoint.remarks.left, unit.tick.slot());
+    }
+
+    /// It leads, so what it has left to its master is its own. Whether it has to be opened anew for that: the units are gone.
+    pub(super) fn takes_back(&mut self, disk: &dyn Disk) -> Result<bool, Error> {
+        if self.checkpoint.remarks.left.is_empty() || self.logged.includes(&self.checkpoint.heard) {
+            self.checkpoint.remarks.left = Millis(0)..Millis(0);
+            return Ok(false);
+        }
+        let mut checkpoint = self.checkpoint.clone().without_log(&self.view.shared);
+        let left = std::mem::take(&mut checkpoint.remarks.left);
+        checkpoint.remarks.escaped.merge(&checkpoint.heard);
+        checkpoint.heard.forget_from(Tick::new(left.start, false));
+        checkpoint.save(&self.view.shared, disk)?;
+        Ok(true)
     }
 
     /// Whether the last record of progress says less than is known here.
@@ -208,6 +247,12 @@ impl Wheel {
                 break;
             }
             let unit = self.log.forward(self.loaded)?;
+            // It began a chain, so the earlier ones of its slot were done with.
+            if unit.previous.is_none()
+                && let Some(slot) = self.slots.remove(&unit.tick.slot())
+            {
+                self.finish(slot);
+            }
             self.enter(&unit, false);
         }
         Ok(())
@@ -223,8 +268,10 @@ impl Wheel {
             for entry in &run.entries {
                 match record_of(entry).and_then(|record| Unit::of(&record, self.options.precision_millis)) {
                     Some(unit) => {
+                        self.remark(&unit);
                         let previous = self.enter(&unit, true);
                         self.log.push(&Unit { previous, ..unit });
+                        self.indexed = entry.offset + 1;
                     }
                     None if entry.physical < self.view.log_range().0 => {}
                     None => {
@@ -242,10 +289,22 @@ impl Wheel {
         Ok(())
     }
 
+    fn remark(&mut self, unit: &Unit) {
+        let remarks = &mut self.checkpoint.remarks;
+        // The copy began behind some timers, or they are damaged. They were stored before this one.
+        if unit.offset > self.indexed {
+            remarks::include(&mut remarks.unseen, unit.stored.plus(self.options.delay_max_millis));
+        }
+        if unit.is_rolled {
+            remarks::include(&mut remarks.rolled, unit.tick.slot());
+        }
+    }
+
     /// Adds the unit at `loaded` to its slot, and returns the one before it there. One that is done with begins no slot.
     fn enter(&mut self, unit: &Unit, is_new: bool) -> Option<Place> {
         let (place, time) = (self.loaded, unit.tick.slot());
         (self.loaded, self.newest) = (self.log.after(place), (unit.physical, unit.stored));
+        self.changes += 1;
         if self.done.covers(unit.tick, unit.offset) && !self.slots.contains_key(&time) {
             return None;
         }
@@ -275,8 +334,7 @@ impl Wheel {
         while self.first_slot_ends().is_some_and(|end| end <= now)
             && let Some((_, slot)) = self.slots.pop_first()
         {
-            self.finished.extend(Some(slot.first.max(self.oldest)..=slot.last).filter(|chain| !chain.is_empty()));
-            self.is_dirty = true;
+            self.finish(slot);
         }
         while units_left > 0
             && let Some(chain) = self.finished.pop()
@@ -287,7 +345,13 @@ impl Wheel {
                 .extend(unit.previous.filter(|previous| chain.contains(previous)).map(|last| *chain.start()..=last));
             (self.is_dirty, units_left) = (true, units_left - 1);
         }
+        self.changes += STEP_UNITS - units_left;
         Ok(units_left == 0)
+    }
+
+    fn finish(&mut self, slot: Slot) {
+        self.finished.extend(Some(slot.first.max(self.oldest)..=slot.last).filter(|chain| !chain.is_empty()));
+        self.is_dirty = true;
     }
 
     /// When the oldest slot is over, if nothing waits in it. Later ones stay as long as it does, because Java goes on with all of them.
@@ -348,16 +412,17 @@ impl Wheel {
     }
 
     fn save(&mut self, disk: &dyn Disk, now: Millis) -> Result<(), Error> {
-        let (shared, precision) = (&*self.view.shared, self.options.precision_millis);
-        let (flushed, position) = (shared.flushed(), self.checkpoint.position);
+        let (flushed, position) = (self.view.shared.flushed(), self.checkpoint.position);
         if flushed < position {
-            sync_log(shared, flushed, position)?;
+            sync_log(&self.view.shared, flushed, position)?;
         }
         self.need = match self.oldest_record() {
             Some(from) => Need { from, idle_at: None },
             None => Need { from: self.newest.0, idle_at: Some(self.indexed) },
         };
         let has_completed_file = self.log.save(disk)?;
+        self.renew_snapshot(disk);
+        let (shared, precision) = (&*self.view.shared, self.options.precision_millis);
         let (java, present) = (&mut self.checkpoint.java, timer::slot_of(now.plus(1), precision));
         java.last_read = self.slots.keys().next().map_or(present, |first| present.min(*first));
         (java.log_flushed, java.queue_offset, java.master_queue_offset) =
@@ -369,6 +434,21 @@ impl Wheel {
             slots::save(&self.slots, disk, &shared.options.store.root, precision)?;
         }
         if self.finished.is_empty() { self.log.delete_before(self.oldest) } else { Ok(()) }
+    }
+
+    /// Writes a snapshot when a start would have much to add to the last one, or files are to go that this needs.
+    fn renew_snapshot(&mut self, disk: &dyn Disk) {
+        let worth = (SNAPSHOT_CHANGES * self.slots.len()).max(self.log.file_units() / FILE_SNAPSHOTS_MAX);
+        if !self.finished.is_empty() || self.changes <= worth && !self.log.has_file_before(self.oldest) {
+            return;
+        }
+        self.changes = 0;
+        let snapshot =
+            Snapshot { units: self.oldest..self.loaded, newest: self.newest, waiting: self.figures.waiting() };
+        match snapshot.save(&self.slots, &self.view.shared, disk) {
+            Ok(checksum) => self.checkpoint.snapshot = checksum,
+            Err(error) => tracing::warn!(%error, "config/timerslots is not written; the next start takes longer"),
+        }
     }
 
     /// Keeps Java from timers that were copied forward and whose file is still there.
@@ -407,7 +487,19 @@ impl Wheel {
                 next = unit.previous;
             }
         }
-        slots::save(&self.slots, disk, &self.view.shared.options.store.root, self.options.precision_millis)
+        slots::save(&self.slots, disk, &self.view.shared.options.store.root, self.options.precision_millis)?;
+        let rolled = self.slots.iter().filter(|(time, _)| self.checkpoint.remarks.rolled.contains(time));
+        let rolled: Vec<_> = rolled.map(|(time, slot)| (*time, *slot)).collect();
+        let mut units = 0;
+        for (time, slot) in rolled {
+            units += i64::from(slot.units);
+            if units > ROLLED_UNITS_MAX {
+                tracing::warn!(from = %time, "too many timers to look through: were Java to take this store, those that it had rolled may come twice");
+                break;
+            }
+            self.mark_replaced(time, slot)?;
+        }
+        Ok(())
     }
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::Error;
 use super::arguments::Shared;
 use crate::env::{Env, TaskKind, Tasks};
+use crate::ordered::Sorting;
 use crate::protocol::body::heartbeat::{ConsumeFromWhere, ConsumerData, HeartbeatData, ProducerData, SubscriptionData};
 use crate::protocol::body::route::{BrokerData, ClusterInfo, TopicRouteData};
 use crate::protocol::codes::{request, response};
@@ -91,7 +92,7 @@ impl Cluster {
             found.extend(self.each(&new, async |topic| self.queues(shared, topic, access, masters).await).await?);
         }
         let mut found: Vec<Target> = found.into_iter().flatten().collect();
-        found.sort_by_key(|target| target.queue);
+        found.order_by_key(|target| target.queue);
         Ok(found)
     }
 
@@ -343,7 +344,7 @@ fn master(broker: &BrokerData) -> Option<&str> {
 
 fn addresses(targets: &[Target]) -> Vec<Arc<str>> {
     let mut addresses: Vec<Arc<str>> = targets.iter().map(|target| Arc::clone(&target.address)).collect();
-    addresses.sort();
+    addresses.order();
     addresses.dedup();
     addresses
 }
@@ -366,7 +367,7 @@ fn targets(topic: &Arc<str>, route: &TopicRouteData, access: Access) -> Vec<Targ
             queue: QueueId(queue),
         }));
     }
-    targets.sort_by(|a, b| (a.queue, &a.broker).cmp(&(b.queue, &b.broker)));
+    targets.order_by(|a, b| (a.queue, &a.broker).cmp(&(b.queue, &b.broker)));
     targets
 }
 
@@ -380,7 +381,7 @@ pub(super) fn by_broker(targets: &[Target]) -> Vec<Vec<Target>> {
 }
 
 fn unknown_broker(name: &str, namesrv: &str, mut known: Vec<&str>) -> Error {
-    known.sort_unstable();
+    known.order();
     let known = if known.is_empty() { "no broker at all".to_owned() } else { known.join(", ") };
     Error::Arguments(format!("--broker {name}: {namesrv} knows {known}"))
 }

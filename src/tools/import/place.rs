@@ -203,6 +203,7 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..Default::default() })]
         /// Whatever the records: the new log is one unbroken row of valid records and blanks, and none lies behind its old place.
         #[test]
         fn the_new_log_is_whole(bodies in proptest::collection::vec(0usize..900, 1..40)) {

@@ -16,6 +16,7 @@ use super::target::{Output, Target};
 use super::walk::{self, End};
 use crate::config::Outside;
 use crate::env::Disk;
+use crate::ordered::Sorting;
 use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::store::Options;
@@ -257,7 +258,7 @@ fn unknown(account: &Account, known: &[String]) -> Vec<String> {
     if !known.is_empty() {
         let is_unknown = |topic: &&str| !known.iter().any(|known| known == topic);
         unknown.extend(account.topics().filter(is_unknown).map(str::to_owned));
-        unknown.sort();
+        unknown.order();
     }
     unknown
 }

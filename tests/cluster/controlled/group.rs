@@ -1,8 +1,7 @@
 //! Three brokers and three Controllers, each a process on a host of its own, configured by files that Java takes too.
 
-use std::cell::Cell;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use mqcontainer::protocol::body::controller::BrokerReplicasInfo;
 use mqcontainer::protocol::codes::request;
@@ -11,10 +10,10 @@ use mqcontainer::protocol::headers::controller::ControllerMetadata;
 use mqcontainer::protocol::json;
 use tempfile::TempDir;
 
-use crate::dledger::clients::Lookout;
+use crate::dledger::clients::{Lookout, paced};
 use crate::member::{self, Member, Place};
 use crate::network::{Host, Network};
-use crate::support::{Outcome, Peer, until};
+use crate::support::{DEADLINE, Outcome, Peer};
 
 /// The brokers come first.
 const BROKERS: usize = 3;
@@ -22,6 +21,12 @@ pub const PROCESSES: usize = 6;
 
 /// Every host is a network namespace of this test, with ports of its own.
 const PORT: u16 = 20_911;
+
+/// Java's slaves come back into the set sooner for the next fault, and its idle timer wheel does not take half a core. A new master waits for neither.
+const FOR_JAVA: &str = "registerNameServerPeriod=10000\nhaSendHeartbeatInterval=1000\nhaHousekeepingInterval=4000\ntimerWheelEnable=false\n";
+
+/// Within this time a Java slave has registered and connected once more.
+const SLAVE_PATIENCE: Duration = Duration::from_secs(16);
 
 pub struct Group {
     pub members: Vec<Member>,
@@ -44,16 +49,18 @@ impl Group {
         names.start()?;
         let places: Vec<Place> = (0..PROCESSES).map(|process| network.place(Group::host(process))).collect();
         let controllers: Vec<String> = places[BROKERS..].iter().map(|place| format!("{}:{PORT}", place.ip)).collect();
+        let java = std::env::var("FAULTS_JAVA").ok();
+        let more = if java.is_some() { FOR_JAVA } else { "" };
         let mut members = Vec::new();
         for (number, place) in places.into_iter().enumerate() {
             let name = format!("n{number}");
             let text = match number.checked_sub(BROKERS) {
-                None => broker(&path.join(&name), place, &names.address[0], &controllers),
+                None => broker(&path.join(&name), place, &names.address[0], &controllers) + more,
                 Some(number) => controller(&path.join(&name), number, &controllers),
             };
             members.push(Member::of_conf(path, &name, &text, (place, PORT))?);
         }
-        let mut group = Group { members, names, java: std::env::var("FAULTS_JAVA").ok(), _folder: folder };
+        let mut group = Group { members, names, java, _folder: folder };
         (0..PROCESSES).rev().try_for_each(|process| group.run(process))?;
         Ok(group)
     }
@@ -67,20 +74,43 @@ impl Group {
         }
     }
 
+    pub fn is_java(&self) -> bool {
+        self.java.is_some()
+    }
+
     pub fn addresses(&self) -> Vec<String> {
         self.members[..BROKERS].iter().map(|member| member.address[0].clone()).collect()
     }
 
     /// Waits until all Controllers know their leader and all brokers are in sync. Says who is master, and who that leader.
     pub async fn is_whole(&self, lookout: &Lookout) -> (usize, usize) {
-        let found = Cell::new(None);
-        until("the group is whole", || async {
-            let roles = tokio::time::timeout(Duration::from_secs(1), self.roles(lookout)).await;
-            found.set(roles.ok().flatten());
-            found.get().is_some()
-        })
-        .await;
-        found.get().unwrap()
+        let began = Instant::now();
+        loop {
+            if let Ok(Some(roles)) = tokio::time::timeout(Duration::from_secs(1), self.roles(lookout)).await {
+                return roles;
+            }
+            assert!(began.elapsed() < paced(DEADLINE), "the group is still not whole");
+            tokio::time::sleep(paced(Duration::from_millis(30))).await;
+        }
+    }
+
+    /// A Java slave may be given the address of the old master first. It waits for that one for good, and copies from it when it is back, outside of
+    /// the set. So it is restarted unless it comes to the new master by itself.
+    pub async fn move_slave(&mut self, lookout: &Lookout, old: usize) -> Outcome<()> {
+        let (peer, master, began) = (Peer::new(), lookout.leader().await, Instant::now());
+        while began.elapsed() < SLAVE_PATIENCE {
+            if peer
+                .ha_status(&lookout.addresses[master])
+                .await
+                .is_ok_and(|status| !status.ha_connection_info.is_empty())
+            {
+                return Ok(());
+            }
+            tokio::time::sleep(Duration::from_millis(300)).await;
+        }
+        let slave = (0..BROKERS).find(|slave| ![old, master].contains(slave)).ok_or("no slave")?;
+        self.members[slave].kill()?;
+        tokio::task::block_in_place(|| self.run(slave))
     }
 
     async fn roles(&self, lookout: &Lookout) -> Option<(usize, usize)> {

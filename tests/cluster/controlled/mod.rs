@@ -6,17 +6,18 @@
 //! ```
 //!
 //! `FAULTS=50` makes so many of each kind instead of three, `FAULTS_ONLY=master-kill` only those. With `FAULTS_JAVA=class path` brokers and
-//! Controllers are Java's, with the same keys.
+//! Controllers are Java's; what they lose is shown and fails no test.
 
 mod group;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use tokio::task::block_in_place;
 
 use crate::dledger::clients::{Clients, Lookout};
 use crate::dledger::history::History;
-use crate::dledger::{judge, plan};
+use crate::dledger::{judge, plan, show};
 use crate::draws::Draws;
 use crate::network::{Host, Network, Way};
 use crate::support::{DEADLINE, Outcome};
@@ -71,7 +72,8 @@ fn faults_under_load(kinds: &[Fault]) -> Outcome<()> {
         let network = Network::create(draws.next(), PROCESSES)?;
         let mut group = block_in_place(|| Group::start(&network))?;
         let folder = tempfile::tempdir()?;
-        let history = Arc::new(History::create(folder.path(), "controlled")?);
+        let kept = std::env::var_os("FAULTS_HISTORY").map(PathBuf::from);
+        let history = Arc::new(History::create(kept.as_deref().unwrap_or(folder.path()), kinds[0].0)?);
         let lookout = Lookout::start(group.addresses());
         let clients = Clients::start(&lookout, &history, &mut draws);
         for (name, harm, hits_controller) in plan {
@@ -84,13 +86,22 @@ fn faults_under_load(kinds: &[Fault]) -> Outcome<()> {
             assert!(elected.is_ok(), "{name}: nobody is master but n{master}");
             history.accepts_after(begun).await;
             history.accepts(draws.between(20, 100)).await;
+            if group.is_java() {
+                group.move_slave(&lookout, master).await?;
+            }
             block_in_place(|| victims.iter().try_for_each(|victim| undo(harm, *victim, &mut group, &network)))?;
             println!("{name} of n{master}, for {} ms", history.fault(name, "end") - begun);
         }
         history.accepts(1).await;
         group.is_whole(&lookout).await;
-        clients.finish().await?;
-        judge(&history)?;
+        let read_again = clients.finish().await;
+        if group.is_java() {
+            println!("read again: {read_again:?}");
+            show(&history)?;
+        } else {
+            read_again?;
+            judge(&history)?;
+        }
         group.end().await
     })
 }
@@ -98,6 +109,7 @@ fn faults_under_load(kinds: &[Fault]) -> Outcome<()> {
 fn inflict(harm: Harm, victim: usize, group: &mut Group, network: &Network) -> Outcome<()> {
     let (first, outwards, inwards) = match harm {
         Harm::Killed => return group.members[victim].kill(),
+        Harm::Stopped if group.is_java() => return group.members[victim].stop_java(),
         Harm::Stopped => return group.members[victim].stop(),
         Harm::Suspended => return group.members[victim].pause(),
         Harm::Isolated => (Host::TEST, Way::CUT, Way::CUT),

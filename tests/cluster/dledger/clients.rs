@@ -1,7 +1,7 @@
 //! Producers and a consumer of a group, and how they find its leader.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use mqcontainer::protocol::ids::QueueOffset;
@@ -25,6 +25,12 @@ const PATIENCE: Duration = Duration::from_secs(3);
 
 /// A member that does not answer within that time is asked anew.
 const GLANCE: Duration = Duration::from_millis(200);
+
+/// Java's brokers are asked a tenth as often: six JVMs on a small machine have enough to do, and their pauses are seconds.
+pub fn paced(pause: Duration) -> Duration {
+    static IS_JAVA: LazyLock<bool> = LazyLock::new(|| std::env::var_os("FAULTS_JAVA").is_some());
+    if *IS_JAVA { 10 * pause } else { pause }
+}
 
 /// What the members say of themselves.
 #[derive(Clone, Debug)]
@@ -82,13 +88,13 @@ impl Lookout {
     async fn look_at(self, member: usize) {
         let (peer, address) = (Peer::new(), &self.addresses[member]);
         loop {
-            let answer = tokio::time::timeout(GLANCE, peer.ha_status(address)).await.map(Result::ok);
-            if answer.is_err() {
+            let answer = tokio::time::timeout(paced(GLANCE), peer.ha_status(address)).await.ok().and_then(Result::ok);
+            if answer.is_none() {
                 peer.hang_up(address);
             }
-            let leads = answer.ok().flatten().map(|status| status.master);
+            let leads = answer.map(|status| status.master);
             self.claims.send_if_modified(|claims| claims.note(member, leads));
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(paced(LOOK)).await;
         }
     }
 
@@ -162,7 +168,9 @@ impl Clients {
         again.reach(&ends).await;
         for (number, (first, second)) in consumer.read.iter().zip(&again.read).enumerate() {
             let both = first.len().min(second.len());
-            assert!(first[..both] == second[..both], "{}: other messages than before", topic(number));
+            if first[..both] != second[..both] {
+                return Err(format!("{}: other messages than before", topic(number)).into());
+            }
         }
         Ok(())
     }
@@ -202,10 +210,10 @@ impl Producer {
             last = loop {
                 match self.send(value, padding).await {
                     Some(offset) => break offset.0,
-                    None => tokio::time::sleep(LOOK).await,
+                    None => tokio::time::sleep(paced(LOOK)).await,
                 }
             };
-            tokio::time::sleep(REST).await;
+            tokio::time::sleep(paced(REST)).await;
         }
         last
     }
@@ -254,7 +262,7 @@ impl Consumer {
     async fn run(mut self, stops: Arc<AtomicBool>) -> Consumer {
         while !stops.load(Ordering::Relaxed) {
             self.look().await;
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(paced(LOOK)).await;
         }
         self
     }
@@ -264,7 +272,7 @@ impl Consumer {
         let reading = async {
             while self.read.iter().zip(ends).any(|(read, end)| read.len() as i64 <= *end) {
                 self.look().await;
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(paced(LOOK)).await;
             }
         };
         assert!(tokio::time::timeout(DEADLINE, reading).await.is_ok(), "queues end before what was accepted: {ends:?}");
@@ -275,7 +283,7 @@ impl Consumer {
         let address = &self.lookout.addresses[self.lookout.leader().await];
         for number in 0..self.read.len() {
             let from = QueueOffset(self.read[number].len() as i64);
-            let pulled = tokio::time::timeout(GLANCE, self.peer.pull(address, &topic(number), from)).await;
+            let pulled = tokio::time::timeout(paced(GLANCE), self.peer.pull(address, &topic(number), from)).await;
             let bodies = match pulled {
                 Ok(Ok(bodies)) => bodies,
                 // A topic that nobody has sent to yet, a member that is behind.

@@ -122,10 +122,12 @@ impl History {
         self.write(|at| format!("fault\t{name}\t{phase}\t{at}"))
     }
 
-    /// Waits until so many more sends were accepted.
+    /// Waits until so many more sends were accepted. Each has its own deadline: lost packets and slow syncs leave few a second.
     pub async fn accepts(&self, more: usize) {
-        let wanted = self.accepted.borrow().count + more;
-        self.reaches(&format!("{wanted} accepted sends"), |accepted| accepted.count >= wanted).await;
+        let before = self.accepted.borrow().count;
+        for wanted in before + 1..=before + more {
+            self.reaches(&format!("{wanted} accepted sends"), |accepted| accepted.count >= wanted).await;
+        }
     }
 
     /// Waits until a send was accepted that began later than that.

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! `FAULTS=50` makes so many of each kind instead of one, `FAULTS_ONLY=leader-kill,loss` only those, `FAULTS_HISTORY=folder` keeps the histories
-//! there; `CRASH_SEED` repeats a run's draws.
+//! there, `FAULTS_LOG=info` shows what the processes say; `CRASH_SEED` repeats a run's draws.
 
 pub mod clients;
 mod group;
@@ -222,14 +222,19 @@ impl Scene {
 
 /// Shows the pauses of a history that has ended, in which every promise must have been kept.
 pub fn judge(history: &History) -> Outcome<()> {
+    show(history)?.must_be_clean();
+    Ok(())
+}
+
+/// The same whatever was lost.
+pub fn show(history: &History) -> Outcome<Verdict> {
     let path = history.finish()?;
     let lines = BufReader::new(File::open(path)?).lines().collect::<Result<Vec<String>, _>>()?;
     let lines = || lines.iter().filter_map(|line| Line::parse(line));
     let verdict = Verdict::of(lines());
     println!("{}\n{verdict:?}\n\n{}\n\n{}", path.display(), circumstances(), Pauses::of(lines()));
-    verdict.must_be_clean();
     assert!(verdict.accepted > 0, "nothing was accepted");
-    Ok(())
+    Ok(verdict)
 }
 
 /// What a table of times must be read with.

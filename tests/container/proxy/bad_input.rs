@@ -169,3 +169,18 @@ async fn what_is_no_request_ends_its_call_only() {
     }
     client.send(message("m")).await;
 }
+
+#[tokio::test]
+async fn what_a_newer_client_adds_is_passed_over() {
+    let cluster = Cluster::with_topic("NORMAL", "").await;
+    let client = cluster.client("c").await;
+    let newer = message_with("m", |system| (system.message_type, system.body_encoding) = (99, 99));
+    let mut frame = mqcontainer::proxy::grpc::frames::framed(&SendMessageRequest { messages: vec![newer] });
+    // Field 15 with the value 1, and the frame's length.
+    frame.extend([15 << 3, 1]);
+    frame[4] += 2;
+    let mut call = client.open("SendMessage").await;
+    call.write(frame, true);
+    assert_eq!(call.next::<SendMessageResponse>().await.unwrap().status, Some(Code::Ok.into()));
+    assert_eq!(client.next(&push()).await.body, "m");
+}

@@ -86,3 +86,38 @@ async fn a_lite_simple_consumer_reads_all_brokers_whichever_it_names() {
     poll.message_queue.get_or_insert_default().broker.get_or_insert_default().name = "b1".into();
     assert_eq!(system(&client.next(&poll).await).store_host, cluster.brokers[0]);
 }
+
+#[tokio::test]
+async fn the_lag_of_a_group_is_that_of_its_lite_topics() {
+    let cluster = lite_cluster(1, "").await;
+    let client = cluster.client("c").await;
+    let _telemetry = client.introduce(consumer(ClientType::LiteSimpleConsumer)).await;
+    cluster.until_metric("rocketmq_consumer_connections", 1.0).await;
+    assert_eq!(client.code("SyncLiteSubscription", &subscription(&["a", "b"])).await, Code::Ok);
+    for name in ["a", "a", "b", "b", "nobodys"] {
+        client.send(lite(name, "m")).await;
+    }
+    let done = client.next(&simple(HOUR)).await;
+    client.next(&simple(HOUR)).await;
+    assert_eq!(client.ack(&done).await, Code::Ok);
+    for (series, messages) in [("lag", 3.0), ("inflight", 1.0), ("ready", 2.0)] {
+        cluster.until_metric(&format!("rocketmq_consumer_{series}_messages"), messages).await;
+    }
+    let (_, page) = cluster.running.page("/metrics").await.unwrap();
+    let lags = page.lines().filter(|line| line.starts_with("rocketmq_consumer_lag_messages") && line.contains(TOPIC));
+    assert_eq!((lags.count(), page.contains("%LMQ%")), (1, false));
+}
+
+#[tokio::test]
+async fn the_quotas_of_a_broker_have_their_codes() {
+    let keys = "enableLmqQuota = true\nmaxLmqConsumeQueueNum = 1\nmaxLiteSubscriptionCount = 1";
+    let cluster = Cluster::start(1, keys, "").await;
+    cluster.topic(TOPIC, "LITE", 1, 6).await;
+    cluster.group(serde_json::json!({ "attributes": { "+lite.bind.topic": TOPIC } })).await;
+    let client = cluster.client("c").await;
+    client.send(lite("a", "m")).await;
+    let second = SendMessageRequest { messages: vec![lite("b", "m")] };
+    assert_eq!(client.code("SendMessage", &second).await, Code::LiteTopicQuotaExceeded);
+    let both = subscription(&["a", "b"]);
+    assert_eq!(client.code("SyncLiteSubscription", &both).await, Code::LiteSubscriptionQuotaExceeded);
+}

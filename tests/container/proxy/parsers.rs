@@ -1,9 +1,51 @@
 //! What the Proxy reads by itself, on generated input.
 
+use mqcontainer::proxy::grpc::authority::Mask;
 use mqcontainer::proxy::grpc::frames::{self, Frames};
 use mqcontainer::proxy::{Receipt, TransactionId};
 use proptest::collection::vec;
 use proptest::prelude::*;
+
+/// Fields of HPACK, and whether each has to reach `h2`.
+const FIELDS: &[(&[u8], bool)] = &[
+    (b"\x83", true),
+    (b"\x3f\xe1\x1f", true),
+    (b"\x04\x01/", true),
+    (b"\x00\x05:path\x01/", true),
+    (b"\x00\x0ex-mq-client-id\x01c", true),
+    (b"\x10\x0cgrpc-timeout\x021S", true),
+    (b"\x00\x0dx-mq-language\x02GO", true),
+    // One that enters the table, one with a name from there, and a name in Huffman's code.
+    (b"\x40\x02te\x01t", true),
+    (b"\x0f\x2f\x01c", true),
+    (b"\x00\x82\x49\x7f\x01t", true),
+    (b"\x00\x02te\x08trailers", false),
+    (b"\x10\x0ex-mq-date-time\x81\x07", false),
+    (b"\x0f\x2e\x00", false),
+    (b"\x01\x03a,b", false),
+];
+
+fn frame(kind: u8, flags: u8, payload: &[u8]) -> Vec<u8> {
+    [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags, 0, 0, 0, 1], payload].concat()
+}
+
+/// What is left of these reads.
+fn sifted<'b>(reads: impl IntoIterator<Item = &'b [u8]>) -> Vec<u8> {
+    let mut mask = Mask::default();
+    let reads = reads.into_iter().map(<[u8]>::to_vec).flat_map(|mut read| {
+        let kept = mask.sift(&mut read);
+        assert_eq!(kept == 0, read.is_empty(), "nothing would be the end of the connection");
+        read.into_iter().take(kept)
+    });
+    reads.collect()
+}
+
+/// The preface, headers of any bytes, the same as data, and headers with a priority that end with `authority` and one more field.
+fn connection(noise: &[u8], authority: &[&[u8]]) -> Vec<u8> {
+    let before = b"\0\0\0\x01\x01\x3f\xe1\x1f\x83\x04\x01\x41\x40\x0a:authorize\x01a\x0f\x01\x01b";
+    let fields = [&before[..], &authority.concat(), b"\x04\x01/"].concat();
+    [vec![1; 24], frame(1, 4, noise), frame(0, 0, noise), frame(1, 0x24, &fields)].concat()
+}
 
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(27), ..ProptestConfig::default() })]
@@ -19,6 +61,50 @@ proptest! {
             }
         }
         prop_assert_eq!((got, frames.is_empty()), (sent, true));
+    }
+
+    #[test]
+    fn only_the_authority_is_masked(
+        noise in vec(any::<u8>(), 0..300),
+        name in prop::sample::select(vec![&b"\x41"[..], b"\x01", b"\x40\x0a:authority"]),
+        (length, huffman) in (1..250_u8, 0..2_u8),
+        piece in 1..400_usize,
+    ) {
+        let prefix = |flag| if length < 127 { vec![flag | length] } else { vec![flag | 127, length - 127] };
+        let mut read = connection(&noise, &[name, &prefix(huffman << 7), &vec![b':'; length.into()]]);
+        let mut mask = Mask::default();
+        read.chunks_mut(piece).for_each(|piece| mask.apply(piece));
+        let expected = connection(&noise, &[name, &prefix(0), &vec![b'x'; length.into()]]);
+        let second_frame = 24 + 9 + noise.len();
+        prop_assert_eq!(&read[second_frame..], &expected[second_frame..]);
+    }
+
+    #[test]
+    fn only_headers_that_nobody_reads_are_taken_out(
+        fields in vec(prop::sample::select(FIELDS), 0..20),
+        (flags, priority) in prop::sample::select(vec![(0, &b""[..]), (0x20, b"\0\0\0\0\0")]),
+        cut in any::<prop::sample::Index>(),
+    ) {
+        let long = [&b"\x00\x01a\x7f\x81\x01"[..], &[0; 256]].concat();
+        let all: Vec<u8> = long.iter().chain(fields.iter().flat_map(|field| field.0)).copied().collect();
+        let read: Vec<u8> = fields.iter().filter(|field| field.1).flat_map(|field| field.0).copied().collect();
+        // The last field goes on in a further frame, and data look like headers.
+        let call = |fields| {
+            let headers = frame(1, flags, &[priority, fields, b"\x00\x02te\x02t"].concat());
+            [headers, frame(9, 4, b"t"), frame(0, 0, &frame(1, 4, &all))].concat()
+        };
+        let (preface, sent, left) = (&[1; 24][..], call(&all), call(&read));
+        prop_assert_eq!(sifted([&[preface, &sent, &sent].concat()[..]]), [preface, &left, &left].concat());
+        let (begin, end) = sent.split_at(cut.index(sent.len()));
+        let got = sifted([preface, begin, &[end, &sent].concat()]);
+        prop_assert!(got.ends_with(&left) && [sent.len(), left.len()].contains(&(got.len() - 24 - left.len())));
+    }
+
+    #[test]
+    fn whatever_headers_hold_the_next_frame_stays(noise in vec(prop_oneof![0..4_u8, any::<u8>()], 0..60), flags: u8) {
+        let next = frame(0, 0, &noise);
+        let got = sifted([&[vec![1; 24], frame(1, flags, &noise), next.clone()].concat()[..]]);
+        prop_assert_eq!(&got[24 + 9 + usize::from(got[26])..], next);
     }
 
     #[test]

@@ -61,6 +61,21 @@ async fn a_delayed_message_comes_unless_it_is_recalled() {
     assert_eq!((&*system(&got).message_id, system(&got).delivery_timestamp), ("kept", Some(due.into())));
 }
 
+#[tokio::test]
+async fn a_broker_without_timers_delays_by_levels() {
+    let levels = "messageDelayLevel = \"1h 1s 2h\"";
+    let cluster =
+        Cluster::start(1, &format!("timerWheelEnable = false\n{levels}"), &format!("useDelayLevel = true\n{levels}"))
+            .await;
+    cluster.topic(TOPIC, "DELAY", 1, 6).await;
+    let (client, sent) = (cluster.client("c").await, now());
+    for (body, delay) in [("beyond", 3 * HOUR), ("later", HOUR / 2), ("soon", 100)] {
+        client.send(message_with(body, |system| system.delivery_timestamp = Some(sent.plus(delay).into()))).await;
+    }
+    assert_eq!(client.next(&push()).await.body, "soon");
+    assert!(now() >= sent.plus(1_000));
+}
+
 fn half(body: &str) -> Message {
     message_with(body, |system| system.set_message_type(MessageType::Transaction))
 }

@@ -41,9 +41,22 @@ async fn a_renewed_receipt_is_good_at_another_proxy_and_what_nobody_renews_comes
     client.next(&push()).await;
     assert!(elsewhere.finds_nothing(7_500).await);
     assert_eq!(elsewhere.ack(&slow).await, Code::Ok);
-    first.stop().await;
+    drop(client);
     assert_eq!(elsewhere.next(&push()).await.body, "forgotten");
     assert!(elsewhere.finds_nothing(200).await);
+}
+
+#[tokio::test]
+async fn a_proxy_that_stops_leaves_consumers_the_time_of_their_group() {
+    let cluster = Cluster::with_topic("NORMAL", "").await;
+    let first = cluster.proxy("defaultInvisibleTimeMills = \"6s\"").await;
+    let (client, elsewhere) = (Client::connect(&first, "c").await, cluster.client("c").await);
+    client.send(message("slow")).await;
+    let slow = client.next(&push()).await;
+    first.stop().await;
+    assert!(elsewhere.finds_nothing(7_500).await);
+    assert_eq!(elsewhere.code("ChangeInvisibleDuration", &change(system(&slow).receipt_handle(), 0)).await, Code::Ok);
+    assert_eq!(elsewhere.next(&push()).await.body, "slow");
 }
 
 #[tokio::test]

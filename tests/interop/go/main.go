@@ -1,6 +1,6 @@
 // A stock Go client against any NameServer.
 //
-//	interop namesrvAddr topic count [transactions]
+//	interop namesrvAddr topic count [transactions | kinds]
 //
 // Sends count messages synchronously, count asynchronously, count one way and count in one batch, consumes all with a
 // push consumer (tags a || b), then lets one message be delivered again. Prints PASS name or FAIL name reason; the
@@ -48,6 +48,8 @@ func main() {
 	count, err := strconv.Atoi(os.Args[3])
 	if err == nil && os.Args[len(os.Args)-1] == "transactions" {
 		err = transactions(os.Args[1], os.Args[2], count)
+	} else if err == nil && os.Args[len(os.Args)-1] == "kinds" {
+		err = kinds(os.Args[1], os.Args[2], count)
 	} else if err == nil {
 		err = run(os.Args[1], os.Args[2], count)
 	}
@@ -152,6 +154,9 @@ func sendBatch(p rocketmq.Producer, topic string, count int) error {
 
 // consume waits for want messages, then for one more that is handed back once and delivered a second time.
 func consume(namesrv, topic string, want int, sendAgain func() error) error {
+	if err := awaitRoute(namesrv, topic); err != nil {
+		return err
+	}
 	c, err := rocketmq.NewPushConsumer(consumer.WithNameServer([]string{namesrv}), consumer.WithGroupName("go-"+topic),
 		consumer.WithConsumeFromWhere(consumer.ConsumeFromFirstOffset))
 	if err != nil {
@@ -185,6 +190,13 @@ func consume(namesrv, topic string, want int, sendAgain func() error) error {
 		return err
 	}
 	fmt.Println("go: ok consumed", want)
+	// The client would find the new retry topic after 30 s; a second start only asks for routes and rebalances.
+	if err = awaitRoute(namesrv, "%RETRY%go-"+topic); err != nil {
+		return err
+	}
+	if err = c.Start(); err != nil {
+		return err
+	}
 	if err = sendAgain(); err != nil {
 		return err
 	}

@@ -102,9 +102,11 @@ impl Program {
         Ok(Done { number, fields: outcome?, messages: messages.1 })
     }
 
-    /// Starts a client of this kind.
+    /// Starts a client of this kind; `words` may name another endpoint.
     pub fn client(&self, kind: &str, topic: &str, words: &Words) -> Client<'_> {
-        let start = || self.ask(kind, &[&[("endpoint", &*self.endpoint), ("topic", topic)], words].concat());
+        let all = [("endpoint", &*self.endpoint), ("topic", topic)].into_iter().chain(words.iter().copied());
+        let words = Vec::from_iter(all.collect::<HashMap<_, _>>());
+        let start = || self.ask(kind, &words);
         let again = |error| {
             println!("start of {kind} of {topic}: {error}");
             start()

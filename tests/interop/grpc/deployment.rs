@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -44,6 +44,8 @@ pub struct Deployment {
     pub remoting: String,
     grpc: String,
     proxy: Mutex<Server>,
+    /// Another Proxy, alone, and its address.
+    second: OnceLock<(Server, String)>,
     /// What starts the Proxy's container again, and its HTTP port.
     configuration: (String, u16),
     /// The NameServer, and the brokers that are not with the Proxy.
@@ -87,7 +89,20 @@ impl Deployment {
         let [grpc, remoting] = [grpc, remoting].map(|port| format!("127.0.0.1:{port}"));
         let runtime = Runtime::new().unwrap();
         let admin = runtime.block_on(async { Peer::new() });
-        Some(Deployment { layout, brokers, remoting, grpc, proxy, configuration, cluster, admin, runtime, folder })
+        let second = OnceLock::new();
+        Some(Deployment {
+            layout,
+            brokers,
+            remoting,
+            grpc,
+            proxy,
+            second,
+            configuration,
+            cluster,
+            admin,
+            runtime,
+            folder,
+        })
     }
 
     pub fn directory(&self) -> &Path {
@@ -97,6 +112,21 @@ impl Deployment {
     /// What gRPC clients are given.
     pub fn endpoint(&self) -> String {
         if self.layout == Layout::BeforeOurs { self.remoting.clone() } else { self.grpc.clone() }
+    }
+
+    /// The same, and that of a second Proxy.
+    pub fn two_endpoints(&self) -> [String; 2] {
+        let (_, second) = self.second.get_or_init(|| {
+            let ([grpc, http], folder) = ([(); 2].map(|()| free_ports(&[0])), self.directory().join("second"));
+            fs::create_dir(&folder).unwrap();
+            let toml = format!(
+                "[http]\nlisten = \"127.0.0.1:{http}\"\n[proxy]\nnamesrvAddr = \"{}\"\nbindAddress = \"127.0.0.1\"\n\
+                 grpcServerPort = {grpc}\nremotingListenPort = 0\n{PROXY}\n",
+                self.cluster.namesrv
+            );
+            (start_proxy(&folder, &(toml, http), &self.cluster, &[]), format!("127.0.0.1:{grpc}"))
+        });
+        [self.endpoint(), second.clone()]
     }
 
     /// The Proxy's container.
@@ -129,7 +159,7 @@ impl Deployment {
         eventually("a dead letter", || pull().ok().filter(|bodies| !bodies.is_empty()))
     }
 
-    fn tell(&self, brokers: &[Broker], command: &Command) {
+    pub fn tell(&self, brokers: &[Broker], command: &Command) {
         // Java's broker registers after each change, and would keep the Proxy's questions waiting behind many.
         static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
         let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);

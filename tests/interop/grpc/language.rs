@@ -6,7 +6,7 @@ use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 
 use crate::run::jvm;
-use crate::toolchain::{built, built_from, present};
+use crate::toolchain::{built, built_from, maven_turn, present};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Language {
@@ -46,6 +46,7 @@ fn command(line: &str, folder: &Path, last: impl AsRef<std::ffi::OsStr>) -> Comm
 }
 
 fn java() -> Command {
+    let _turn = maven_turn();
     let build = built("grpc/java", |source, build| {
         command("mvn -B -q process-classes", source, format!("-Dinterop.build={}", build.display()))
     });

@@ -10,6 +10,7 @@
 mod client;
 pub mod deployment;
 mod language;
+mod moving;
 mod restart;
 mod scenarios;
 

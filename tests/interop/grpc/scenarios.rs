@@ -25,6 +25,8 @@ pub const SCENARIOS: &[(&str, &[Language], Scenario)] = &[
     ("delay", ALL, delay),
     ("transactions", ALL, transactions),
     ("redelivery", ALL, redelivery),
+    ("moving", ALL, super::moving::to_another_proxy),
+    ("compressed", ALL, compressed),
     ("recall", BUT_RUST, recall),
     ("change", BUT_RUST, change),
     ("retries", BUT_RUST, retries),
@@ -102,6 +104,29 @@ fn fields(scene: &Scene) {
             assert_eq!(&got[key], value, "{key}");
         }
     }
+}
+
+/// Flags and bodies of Java 5.5.0's remoting producer for "ab" twenty times: zlib, LZ4, Zstandard.
+const COMPRESSED: [(i32, &[u8]); 3] = [
+    (0x301, b"\x78\x5e\x4b\x4c\x4a\x24\x0a\x02\x00\x38\x7b\x0f\x3d"),
+    (
+        0x101,
+        b"\x04\x22\x4d\x18\x60\x70\x73\x0c\x00\x00\x00\x2f\x61\x62\x02\x00\x0e\x50\x62\x61\x62\x61\x62\x00\x00\x00\x00",
+    ),
+    (0x201, b"\x28\xb5\x2f\xfd\x00\x58\x44\x00\x00\x10\x61\x62\x01\x00\x7b\x1c\x16\x01\x00\x00"),
+];
+
+fn compressed(scene: &Scene) {
+    let brokers = &scene.deployment.brokers[..1];
+    scene.deployment.create_topic(&scene.name, "NORMAL", brokers);
+    // The Proxy inflates the first; Java's library knows the others by their first bytes.
+    let known = if scene.program.language == Java { 3 } else { 1 };
+    for (flags, body) in &COMPRESSED[..known] {
+        let mut command = crate::support::send_command(&scene.name, None, (*body).into());
+        command.ext.set("f", flags);
+        scene.deployment.tell(brokers, &command);
+    }
+    assert_eq!(column(&scene.simple().consume(known), "body"), vec!["ab".repeat(20); known]);
 }
 
 fn filters(scene: &Scene) {

@@ -32,6 +32,8 @@ pub struct Node {
     pub machine: Option<Machine<Caller>>,
     pub file: Option<Vec<u8>>,
     pub disk_fails: bool,
+    /// What a write takes at least.
+    pub write_millis: i64,
     /// With the time at which it is done.
     writing: Option<(i64, Vec<u8>)>,
     inbox: Vec<(i64, Input<Caller>)>,
@@ -85,7 +87,15 @@ impl World {
             let text =
                 format!("[controller]\ncontrollerDLegerPeers = {peers:?}\ncontrollerDLegerSelfId = \"n{number}\"");
             let config = Config::load(Path::new("c.toml"), text.as_bytes(), &outside()).unwrap().0.controller.unwrap();
-            Node { config, machine: None, file: None, disk_fails: false, writing: None, inbox: Vec::new() }
+            Node {
+                config,
+                machine: None,
+                file: None,
+                disk_fails: false,
+                write_millis: 0,
+                writing: None,
+                inbox: Vec::new(),
+            }
         };
         let mut world = World {
             now: 0,
@@ -282,7 +292,11 @@ impl World {
                     self.nodes[from].inbox.push((later, Input::Refused { probe }));
                 }
             }
-            Output::Save { content } => assert!(self.nodes[from].writing.replace((later, content)).is_none()),
+            Output::Save { content } => {
+                let Node { writing, write_millis, .. } = &mut self.nodes[from];
+                assert!(writing.replace((later + *write_millis, content)).is_none());
+            }
+            Output::Reconfigured { .. } => unreachable!("none has a configStorePath"),
         }
     }
 }

@@ -139,7 +139,7 @@ impl World {
                     self.network.cut(other, one);
                 }
                 self.coverage.met("ways cut");
-                Ok(())
+                self.suspect(one)
             }
             7 | 8 => {
                 self.network.mend();
@@ -247,7 +247,9 @@ impl World {
     fn tell_gone(&mut self, of: usize, of_life: u64) {
         for member in (0..self.machines.len()).filter(|member| *member != of) {
             let is_cut = self.network.is_cut(of, member) || self.network.is_cut(member, of);
-            let Some(life) = self.living(member).map(|life| life.number).filter(|_| !is_cut) else { continue };
+            // A refusal needs a way there and back; silence needs none.
+            let notices = !is_cut || self.bug == Some(Bug::BuryTheLiving);
+            let Some(life) = self.living(member).map(|life| life.number).filter(|_| notices) else { continue };
             let delay = self.faults.between(300, 5_000);
             self.happens(delay, Happening::Gone { member, life, of, of_life });
         }

@@ -86,6 +86,7 @@ impl World {
                 }
                 Output::Probe { address, probe } => self.probe(process, &address, probe),
                 Output::Save { content } => self.save(process, content),
+                Output::Reconfigured { .. } => unreachable!("none has a configStorePath"),
             }
         }
         self.wake_at(process, deadline);

@@ -58,6 +58,11 @@ fn a_slave_shows_nothing_that_its_master_may_still_lose() {
     check(581, None).unwrap();
 }
 
+#[test]
+fn slaves_find_a_master_whose_former_address_was_registered_last() {
+    check(3171, None).unwrap();
+}
+
 /// The first master is cut off from the Controller all the time.
 #[test]
 fn a_replica_that_restarts_promises_nothing_to_a_master_that_it_has_replaced() {

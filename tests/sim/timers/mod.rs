@@ -197,6 +197,31 @@ fn a_wheel_that_is_damaged_or_lost_is_made_anew() {
 }
 
 #[test]
+fn a_start_does_not_go_through_the_timers_that_wait() {
+    const WAITING: i64 = 33_000;
+    let mut broker = Broker::new(0, "");
+    for _ in 0..WAITING / 1_500 {
+        (1_000..2_500).for_each(|delay| broker.post("other", "m", &[("TIMER_DELAY_SEC", &delay.to_string())]));
+        broker.pass(0);
+    }
+    broker.pass(5_000);
+    let turns = [("with the snapshot", 20_000), ("without", 40_000)].map(|(body, at)| {
+        broker.timer(body, at);
+        broker.pass(5_000);
+        broker.crash(Crash::Process, 10_000);
+        let turns = (0..100).find(|_| {
+            broker.turn();
+            broker.story().contains(body)
+        });
+        broker.pass(5_000);
+        assert_eq!(broker.view().timers().unwrap().all.waiting, WAITING, "{body}");
+        broker.disk.flip_bit(Path::new("/b/config/timerslots"), 55, 0);
+        turns.expect(body)
+    });
+    assert!(turns[0] < turns[1], "{turns:?}");
+}
+
+#[test]
 fn a_timer_that_java_has_rolled_comes_once() {
     let (mut broker, slot) = (Broker::new(0, ""), (BEGIN + 4_000).to_string());
     for times in ["", "1", "2"] {

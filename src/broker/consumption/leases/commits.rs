@@ -64,6 +64,12 @@ impl Commits {
         self.copied_from.into_iter().chain(self.round.as_ref().and_then(|round| round.copied_from)).min()
     }
 
+    /// Offsets that wait for this round or the next.
+    #[must_use]
+    pub fn waiting(&self) -> usize {
+        self.moved.len() + self.round.as_ref().map_or(0, |round| round.positions.len())
+    }
+
     /// Whether a round waits for the log.
     #[must_use]
     pub fn is_under_way(&self) -> bool {

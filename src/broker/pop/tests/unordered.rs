@@ -153,3 +153,38 @@ fn higher_priorities_come_first_also_when_they_come_again() {
         }
     }
 }
+
+#[test]
+fn the_factor_of_a_group_says_how_many_pops_go_by_priority() {
+    let bench = &mut Bench::new();
+    let topic = [crate::broker::testing::topic_fields("t"), vec![("attributes", "+message.type=PRIORITY")]].concat();
+    assert_eq!(bench.ask(request::UPDATE_AND_CREATE_TOPIC, &topic, "").code, 0);
+    for priority in ["0", "1"].repeat(100) {
+        bench.produce("t", 0, priority, &format!("{}\u{1}{priority}", key::PRIORITY));
+    }
+    // The others take turns, so about half of them begin with the higher one too.
+    for (factor, expected) in [("100", 100), ("60", 80), ("0", 50)] {
+        let group = format!(r#"{{"groupName":"{factor}","attributes":{{"+priority.factor":"{factor}"}}}}"#);
+        assert_eq!(bench.ask(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], &group).code, 0);
+        let fields = [("consumerGroup", factor), ("maxMsgNums", "1")];
+        let higher = (0..100).filter(|_| shown(&pop(bench, &fields)) == "1").count();
+        assert!(higher.abs_diff(expected) <= 5, "{higher} with {factor}");
+    }
+}
+
+#[test]
+fn the_old_retry_topic_is_drained_after_a_switch_to_the_new_one() {
+    for (reads_v1, expected) in [(true, ["a'", "a''"]), (false, ["", ""])] {
+        let bench = &mut broker("", &["a"]);
+        pop(bench, &[]);
+        wait(bench, 2 * INVISIBLE);
+        let lines = format!("enableRetryTopicV2 = true\nretrieveMessageFromPopRetryTopicV1 = {reads_v1}");
+        let config = &mut bench.machine.core.turn.config;
+        *config = crate::broker::testing::broker(&config.store.root, &lines);
+        restart(bench, true);
+        for expected in expected {
+            assert_eq!(shown(&pop(bench, &[])), expected);
+            bench.pass(INVISIBLE);
+        }
+    }
+}

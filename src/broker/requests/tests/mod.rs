@@ -3,8 +3,10 @@
 mod admin;
 mod clients;
 mod figures;
+mod plain;
 mod pulling;
 mod replicas;
 mod replies;
 mod sending;
+mod timers;
 mod transactions;

@@ -22,6 +22,7 @@ use crate::store::{Append, NewMessage, Patience, RunLimit};
 const COMMIT: &str = "8";
 const ROLLBACK: &str = "12";
 const ROUND: i64 = 30_000;
+const ACTING: &str = "brokerId = 1\nbrokerRole = \"SLAVE\"\nenableSlaveActingMaster = true\nskipPreOnline = true";
 
 /// What a producer knows of a half message.
 #[derive(Clone, Debug)]
@@ -309,8 +310,7 @@ fn an_acting_slave_hands_open_transactions_over_once() {
     let mut master = bench("");
     let [a, _] = ["a", "b"].map(|id| prepare(&mut master, id, &[]));
     end(&mut master, &a, ROLLBACK);
-    let mut slave =
-        Bench::with("brokerId = 1\nbrokerRole = \"SLAVE\"\nenableSlaveActingMaster = true\nskipPreOnline = true");
+    let mut slave = Bench::with(ACTING);
     [HALVES, OPERATIONS].iter().flat_map(|topic| messages(&master, topic)).for_each(|message| slave.copied(message));
     let round = |slave: &mut Bench, result: Result<(), String>| {
         slave.pass(ROUND);
@@ -328,4 +328,51 @@ fn an_acting_slave_hands_open_transactions_over_once() {
     assert_eq!(round(&mut slave, Err("no master".to_owned())), ("tb".to_owned(), Some(1)));
     assert_eq!(round(&mut slave, Ok(())), ("tb".to_owned(), Some(2)));
     assert_eq!(round(&mut slave, Ok(())), (String::new(), Some(2)));
+}
+
+#[test]
+fn an_acting_slave_hands_nothing_over_that_its_offset_cannot_pass() {
+    let mut master = bench("");
+    prepare(&mut master, "a", &[]);
+    for id in ["b", "c"] {
+        prepare(&mut master, id, &[(key::CHECK_IMMUNITY_TIME_IN_SECONDS, "1")]);
+    }
+    let mut slave = Bench::with(&format!("{ACTING}\ntransactionCheckInterval = 1000"));
+    messages(&master, HALVES).into_iter().for_each(|message| slave.copied(message));
+    slave.event(Event::Members(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
+    let mut round = |millis, refused: &str| {
+        slave.pass(millis);
+        let mut taken = 0;
+        while let Some(action) = slave.outside.pop() {
+            if let Action::Escape { message, then, .. } = action {
+                let result = if message.body == refused { Err("no master".to_owned()) } else { Ok(()) };
+                taken += i32::from(result.is_ok());
+                slave.event(Event::Escaped { then, result });
+            }
+        }
+        (taken, position(&slave).unwrap_or(0))
+    };
+    assert_eq!([round(2_000, ""), round(ROUND, "b"), round(ROUND, "")], [(0, 0), (1, 1), (2, 3)]);
+}
+
+#[test]
+fn a_message_is_the_same_whether_it_was_kept_or_read_for_its_commit() {
+    let stale = [(key::REAL_TOPIC, "old"), (key::TRANSACTION_CHECK_TIMES, "3"), (key::TRANSACTION_ID, "old")];
+    for more in [&[][..], &[(key::PRODUCER_GROUP, "p"), ("colour", "red")], &stale] {
+        let [kept, read] = [false, true].map(|forgets| {
+            let mut bench = bench("");
+            let half = prepare(&mut bench, "a", more);
+            if forgets {
+                restart(&mut bench, Vec::new(), 0);
+            }
+            assert_eq!(end(&mut bench, &half, COMMIT), 0);
+            messages(&bench, "t").remove(0)
+        });
+        assert_eq!(format!("{kept:?}"), format!("{read:?}"));
+        let names = [key::PRODUCER_GROUP, key::TRANSACTION_ID, key::REAL_TOPIC, key::TRANSACTION_CHECK_TIMES];
+        assert_eq!(
+            names.map(|name| properties::get_stored(&kept.properties, name)),
+            [Some("p"), Some("a"), None, None]
+        );
+    }
 }

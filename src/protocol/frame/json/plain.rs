@@ -101,7 +101,7 @@ impl<'h> Cursor<'h> {
     }
 
     /// Where a text without an escape stands. Most names and many values of a send have one letter, which is seen at a glance.
-    #[inline]
+    #[inline(always)]
     fn plain_text(&mut self) -> Option<Range<usize>> {
         if let Some([b'"', b'0'..=b'9' | b'a'..=b'z', b'"']) = self.text.as_bytes()[self.at..].first_chunk() {
             self.at += 3;
@@ -118,6 +118,7 @@ impl<'h> Cursor<'h> {
     }
 
     /// Bytes up to a quote, an escape or what may not be in a text.
+    #[inline(always)]
     fn run(&mut self) -> Option<Range<usize>> {
         let start = self.at;
         self.at = scan::position(self.text.as_bytes(), start, special)?;

@@ -31,6 +31,7 @@ use super::arguments::seconds;
 use super::machine::{self, Machine};
 use super::run::{date, print};
 use crate::env::{Env, raise_file_limit};
+use crate::ordered::Sorting;
 use brokers::{Kind, Ports, java_class_path};
 use outcome::{Report, Sample};
 use trial::Trial;
@@ -81,8 +82,8 @@ pub(super) async fn run(arguments: &Arguments, env: &Env) -> Result<(), Error> {
         let duration = Duration::from_millis(300);
         arguments = Arguments { rounds: 1, duration, rates: vec![200], hosts: vec![3], ..arguments };
     }
-    arguments.rates.sort_unstable();
-    arguments.hosts.sort_unstable();
+    arguments.rates.order();
+    arguments.hosts.order();
     if let Some(folder) = &arguments.output {
         check_output(env, folder)?;
     }

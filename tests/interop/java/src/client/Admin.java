@@ -39,6 +39,12 @@ final class Admin {
             return env.admin.examineConsumerConnectionInfo(group).getConnectionSet().size();
         } catch (MQBrokerException e) {
             return -e.getResponseCode();
+        } catch (MQClientException e) {
+            // The NameServer hears of the group's retry topic after the first heartbeat is answered.
+            if (e.getResponseCode() == 17) {
+                return 0;
+            }
+            throw e;
         }
     }
 

@@ -1,5 +1,4 @@
 import java.util.ArrayList;
-import java.util.Collection;
 import java.util.List;
 import java.util.TreeSet;
 import org.apache.rocketmq.client.consumer.DefaultLitePullConsumer;
@@ -49,20 +48,17 @@ final class Lite {
         env.equal("polled", 40, bodies.size());
     }
 
-    private static DefaultLitePullConsumer assigned(Env env, String topic, String group) throws Exception {
-        DefaultLitePullConsumer consumer = consumer(env, group);
-        consumer.start();
-        Collection<MessageQueue> queues = consumer.fetchMessageQueues(topic);
-        consumer.assign(queues);
-        return consumer;
-    }
-
     private static void seek(Env env) throws Exception {
         String topic = env.topicOnOne("lite-seek", 1);
         env.sendMany(topic, "s", 20);
-        DefaultLitePullConsumer consumer = assigned(env, topic, env.unique("g-seek"));
-        MessageQueue queue = consumer.fetchMessageQueues(topic).iterator().next();
+        DefaultLitePullConsumer consumer = consumer(env, env.unique("g-seek"));
+        MessageQueue queue = env.queues(topic).get(0);
+        consumer.assign(List.of(queue));
+        // Or the client may keep what its first pull brings.
+        consumer.pause(List.of(queue));
+        consumer.start();
         consumer.seek(queue, 15);
+        consumer.resume(List.of(queue));
         env.equal("from 15", List.of("s15", "s16", "s17", "s18", "s19"), poll(env, consumer, 5));
         consumer.seekToBegin(queue);
         env.equal("from the beginning", "s0", poll(env, consumer, 20).get(0));

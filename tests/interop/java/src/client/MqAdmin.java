@@ -30,40 +30,47 @@ public final class MqAdmin {
     private volatile ByteArrayOutputStream captured;
     private boolean ok = true;
 
-    private MqAdmin(String namesrv) {
+    MqAdmin(String namesrv) {
         this.namesrv = namesrv;
+        names.put("NAMESRV", namesrv);
     }
 
     public static void main(String[] args) throws Exception {
         MqAdmin runner = new MqAdmin(args[0]);
-        runner.names.put("NAMESRV", args[0]);
         runner.fixture();
+        var given = new java.util.HashMap<String, String>();
+        for (int i = 2; i < args.length; i++) {
+            String[] parts = args[i].split("=", 2);
+            given.put(parts[0], parts[1]);
+        }
+        runner.script(args[1], given);
+    }
+
+    /** Runs a script with further names, and ends the program. */
+    void script(String file, java.util.Map<String, String> given) throws Exception {
+        names.putAll(given);
         PrintStream out = System.out;
         Runtime.getRuntime().addShutdownHook(new Thread(() -> {
-            if (runner.running != null) {
-                out.println("FAIL mqadmin " + runner.running + ": it ended the process\n" + runner.captured.toString().indent(4));
+            if (running != null) {
+                out.println("FAIL mqadmin " + running + ": it ended the process\n" + captured.toString().indent(4));
                 out.flush();
             }
         }));
-        for (int i = 2; i < args.length; i++) {
-            String[] parts = args[i].split("=", 2);
-            runner.names.put(parts[0], parts[1]);
-        }
         List<String> block = new ArrayList<>();
-        List<String> lines = new ArrayList<>(Files.readAllLines(Path.of(args[1])));
+        List<String> lines = new ArrayList<>(Files.readAllLines(Path.of(file)));
         lines.add("end");
         for (String line : lines) {
             if (line.isBlank() || line.startsWith("#")) {
                 continue;
             }
             if (!line.startsWith(" ") && !block.isEmpty()) {
-                runner.command(block);
+                command(block);
                 block.clear();
             }
             block.add(line);
         }
         System.out.flush();
-        Runtime.getRuntime().halt(runner.ok ? 0 : 1);
+        Runtime.getRuntime().halt(ok ? 0 : 1);
     }
 
     private void fixture() throws Exception {
@@ -80,7 +87,13 @@ public final class MqAdmin {
         message.setKeys("the-key");
         var sent = env.producer.send(message);
         env.eventually("messages consumed", 60, () -> received.count() == 17);
-        env.eventually("offsets committed", 60, () -> env.admin.examineConsumeStats(group, topic).computeTotalDiff() == 0);
+        env.eventually("offsets committed", 60, () -> {
+            // By itself the client begins with that after 10 s.
+            consumer.getDefaultMQPushConsumerImpl().persistConsumerOffset();
+            return env.admin.examineConsumeStats(group, topic).computeTotalDiff() == 0;
+        });
+        // Its next heartbeat may be 30 s away.
+        env.producer.getDefaultMQProducerImpl().getMqClientFactory().sendHeartbeatToAllBrokerWithLock();
         names.put("TOPIC", topic);
         names.put("GROUP", group);
         names.put("PRODUCER", env.producer.getProducerGroup());

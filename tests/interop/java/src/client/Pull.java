@@ -87,8 +87,8 @@ final class Pull {
                 System.out.println("sender stopped: " + e);
             }
         });
-        sender.start();
         long start = System.nanoTime();
+        sender.start();
         PullResult result = consumer.pullBlockIfNotFound(queue, "*", 0, 10);
         long millis = (System.nanoTime() - start) / 1_000_000;
         env.equal("status", PullStatus.FOUND, result.getPullStatus());

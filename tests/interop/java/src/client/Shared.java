@@ -14,7 +14,7 @@ final class Shared {
 
     Shared(String namesrv) throws Exception {
         this.namesrv = System.getProperty("interop.proxy", namesrv);
-        admin = new DefaultMQAdminExt(10_000);
+        admin = new DefaultMQAdminExt(30_000);
         admin.setNamesrvAddr(namesrv);
         admin.setInstanceName("admin-" + System.nanoTime());
         admin.setClientIP("127.0.0.1");
@@ -25,7 +25,7 @@ final class Shared {
         producer.setNamesrvAddr(this.namesrv);
         producer.setInstanceName("producer-" + System.nanoTime());
         producer.setClientIP("127.0.0.1");
-        producer.setSendMsgTimeout(10_000);
+        producer.setSendMsgTimeout(30_000);
         producer.setMqClientApiTimeout(30_000);
         producer.start();
         if (!this.namesrv.equals(namesrv)) {

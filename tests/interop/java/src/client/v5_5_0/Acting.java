@@ -20,7 +20,7 @@ import org.apache.rocketmq.remoting.protocol.route.TopicRouteData;
  * Prints WANT and what is to be done with the servers, and goes on when a line comes in. The other master belongs to another group
  * and gets what the slave cannot store; without one that waits for the master. A Java slave asks for the topics of its master after a
  * minute, so they are made before it is there: the test can give it the file. With `back` consumers give messages back, which a
- * Java slave refuses unless the other master serves in its own process.
+ * Java slave refuses unless the other master serves in its own process, and timers come due beside the delayed messages.
  */
 public final class Acting {
     /** Never a measure of speed. */
@@ -74,9 +74,9 @@ public final class Acting {
         if (back) {
             parts.add(new GivenBack());
         }
-        // The last, because its messages must not come due before the master is gone.
-        Delayed delayed = new Delayed();
-        parts.add(delayed);
+        // The last, because their messages must not come due before the master is gone.
+        List<Delayed> delayed = back ? List.of(new Delayed(false), new Delayed(true)) : List.of(new Delayed(false));
+        parts.addAll(delayed);
         want("the slave is there");
         env.eventually("the slave is registered", PATIENCE_SECONDS, () -> route().getBrokerDatas().stream()
             .anyMatch(broker -> broker.getBrokerAddrs().containsValue(slave)));
@@ -89,7 +89,7 @@ public final class Acting {
         }
         env.eventually("the slave has the log", PATIENCE_SECONDS, () -> end(slave) == end(master));
         want("the master is gone");
-        delayed.gone();
+        delayed.forEach(Delayed::gone);
         env.eventually("the slave is in its place", PATIENCE_SECONDS, () -> stands(slave, 4));
         for (Part part : parts) {
             part.without();
@@ -204,12 +204,18 @@ public final class Acting {
         private static final int COUNT = 20;
         private final Received received = new Received();
         private final String topic = other == null ? topic("delayed", master) : topic("delayed", master, other);
+        private final boolean byTimer;
         private long firstDue;
         private long due;
         /** Whether the master was gone before the first message came due; on a very slow machine this part proves nothing. */
         private boolean inTime;
 
-        private Delayed() throws Exception {
+        private Delayed(boolean byTimer) throws Exception {
+            this.byTimer = byTimer;
+            if (byTimer) {
+                // A slave follows its master's checkpoint only once it has a timer.
+                send("tomorrow");
+            }
         }
 
         @Override
@@ -227,7 +233,11 @@ public final class Acting {
             String name = brokerName(master);
             var queue = queues.stream().filter(q -> q.getBrokerName().equals(name)).findFirst().orElseThrow();
             Message message = env.message(topic, "t", body);
-            message.setDelayTimeLevel(LONG_LEVEL);
+            if (byTimer) {
+                message.setDelayTimeMs(body.equals("last") ? 1_000 : body.equals("tomorrow") ? 86_400_000 : LONG_MILLIS);
+            } else {
+                message.setDelayTimeLevel(LONG_LEVEL);
+            }
             env.producer.send(message, queue);
             due = System.currentTimeMillis() + LONG_MILLIS;
         }
@@ -254,7 +264,7 @@ public final class Acting {
 
         @Override
         public void after() throws Exception {
-            // A level is delivered in order: behind this one nothing is left.
+            // Levels and timers are delivered in order: behind this one nothing is left.
             send("last");
             env.eventually("the last has come", PATIENCE_SECONDS, () -> received.distinct().contains("last"));
             TreeSet<String> all = names("d", COUNT);

@@ -1,10 +1,15 @@
 import java.util.List;
 import java.util.Map;
+import org.apache.rocketmq.client.ClientConfig;
 import org.apache.rocketmq.client.consumer.DefaultMQPushConsumer;
+import org.apache.rocketmq.client.impl.mqclient.DoNothingClientRemotingProcessor;
+import org.apache.rocketmq.client.impl.mqclient.MQClientAPIExt;
 import org.apache.rocketmq.common.TopicConfig;
 import org.apache.rocketmq.common.message.Message;
 import org.apache.rocketmq.common.message.MessageConst;
 import org.apache.rocketmq.common.message.MessageExt;
+import org.apache.rocketmq.remoting.netty.NettyClientConfig;
+import org.apache.rocketmq.remoting.protocol.header.NotificationRequestHeader;
 import org.apache.rocketmq.tools.command.MQAdminStartup;
 
 /** POP as a Java broker serves it too: Pop namesrvAddr. */
@@ -16,6 +21,7 @@ public final class Pop {
         run(shared, "pop.again", Pop::again);
         run(shared, "pop.ordered", Pop::ordered);
         run(shared, "pop.filters", Pop::filters);
+        run(shared, "pop.notification", Pop::notification);
         run(shared, "pop.priority", Pop::priority);
         Runtime.getRuntime().halt(0);
     }
@@ -97,6 +103,30 @@ public final class Pop {
                 header.setExp(filter.getValue());
             })));
         }
+    }
+
+    private static void notification(Env env) throws Exception {
+        Popper popper = new Popper(env, env.topicOnOne("notified", 1));
+        var api = new MQClientAPIExt(new ClientConfig(), new NettyClientConfig(), new DoNothingClientRemotingProcessor(null), null);
+        api.start();
+        String broker = env.firstMaster().getValue();
+        env.equal("of an empty topic", false, api.notification(broker, notifying(popper, 0), 120_000).get());
+        var waiting = api.notification(broker, notifying(popper, 60_000), 120_000);
+        env.sendMany(popper.topic, "m", 1);
+        env.equal("of a message", true, waiting.get());
+        env.equal("it is still there", "m0", Popper.shown(popper.takeUntil("m0")));
+        env.equal("when that is popped", false, api.notification(broker, notifying(popper, 0), 120_000).get());
+        api.shutdown();
+    }
+
+    private static NotificationRequestHeader notifying(Popper popper, long pollTime) {
+        NotificationRequestHeader header = new NotificationRequestHeader();
+        header.setConsumerGroup(popper.group);
+        header.setTopic(popper.topic);
+        header.setQueueId(-1);
+        header.setPollTime(pollTime);
+        header.setBornTime(System.currentTimeMillis());
+        return header;
     }
 
     private static void priority(Env env) throws Exception {

@@ -11,6 +11,9 @@ import org.apache.rocketmq.common.message.MessageExt;
  * that was recalled. The test does what a line with WANT asks for, and then writes a line.
  */
 public final class TimerSwap {
+    /** Java rolls it, and it still waits when the store is back there. */
+    private static final String ROLLED = "rolled";
+
     private final Env env;
     private final String topic;
     private final Map<String, Long> expected = new HashMap<>();
@@ -44,6 +47,9 @@ public final class TimerSwap {
     private void stage(int stage, boolean isJava) throws Exception {
         handle = send(stage + " tomorrow", 86_400_000).getRecallHandle();
         expected.remove(stage + " tomorrow");
+        if (stage == 0) {
+            send(ROLLED, 26_000);
+        }
         // Ours is stopped in the middle of its work, Java in a pause.
         for (int i = 0; i < 60; i++) {
             send(stage + " " + i, !isJava ? 500 + 100 * i : i < 10 ? 500 : 12_000);
@@ -52,7 +58,7 @@ public final class TimerSwap {
         env.equal("recalled", recalled.getMsgId(), env.producer.recallMessage(topic, recalled.getRecallHandle()));
         expected.remove(stage + " recalled");
         send(stage + " last", 13_000);
-        env.eventually("the first ten", 120, () -> env.stored(topic) >= expected.size() - 51);
+        env.eventually("the first ten", 120, () -> env.stored(topic) >= expected.size() - (stage < 2 ? 52 : 51));
         long stopping = System.currentTimeMillis();
         want("stop " + stage);
         long stopped = System.currentTimeMillis();
@@ -64,13 +70,14 @@ public final class TimerSwap {
         want("start " + (stage + 1));
         env.awaitRoute(topic, 1);
         env.ok("a handle of the broker before names " + env.producer.recallMessage(topic, handle));
-        check();
+        check(stage);
     }
 
-    private void check() throws Exception {
+    private void check(int stage) throws Exception {
         var consumer = env.pull(env.unique("g-timer-swap"));
         var queue = env.queues(topic).get(0);
-        env.eventually("all timers", 120, () -> Env.bodies(Env.readQueue(consumer, queue)).containsAll(expected.keySet()));
+        var awaited = expected.keySet().stream().filter(body -> stage > 0 || !body.equals(ROLLED)).toList();
+        env.eventually("all timers", 120, () -> Env.bodies(Env.readQueue(consumer, queue)).containsAll(awaited));
         Set<String> came = new HashSet<>();
         for (MessageExt message : Env.readQueue(consumer, queue)) {
             String body = Env.body(message);

@@ -1,24 +1,20 @@
 //! The role of a replica, and how it follows what the Controller decides.
 
-use std::sync::Arc;
+mod queries;
 
 use super::files::{Identity, ReplicaFile};
 use super::lease::PROMISE_MILLIS;
 use super::master::{Master, Phase};
 use super::session::{Assignment, Heartbeat, News, Session};
-use super::status::{ReplicaRole, ReplicaStatus};
 use super::sync_set::{Ends, Link, SyncSet};
-use super::{Effect, Ids, Question, WHOLE_SET, millis, request};
-use crate::broker::upstream::Upstream;
+use super::{Effect, Question, millis, request};
 use crate::config::{Broker, ControllerMode};
 use crate::protocol::codes::request as code;
 use crate::protocol::command::Command;
 use crate::protocol::headers::broker_admin::ExchangeHaInfo;
 use crate::protocol::headers::lease::{ReplicaGreeting, ReplicaReport};
-use crate::protocol::ids::{BrokerId, Moment, Now, PhysicalOffset};
+use crate::protocol::ids::{Moment, Now, PhysicalOffset};
 use crate::protocol::raft::{LogEnd, Term};
-use crate::replication::ack::NotEnough;
-use crate::replication::sender::Controlled;
 
 /// A slave without a link asks its master again after this long: while that is being promoted, and otherwise.
 const ASK_SOON_MILLIS: i64 = 20;
@@ -82,6 +78,8 @@ pub struct Replica {
     in_doubt: bool,
     /// It does not lead before then.
     promised_until: Moment,
+    /// Whether this life has promised that, or only supposes that the last one has.
+    has_promised: bool,
     /// What consumers may see.
     confirmed: PhysicalOffset,
     /// How far the log is synced, and since when more has waited for that.
@@ -106,6 +104,7 @@ impl Replica {
             now,
             // Its last life may have promised something with its last breath.
             promised_until: now.plus(if identity.is_some() { PROMISE_MILLIS } else { 0 }),
+            has_promised: false,
             session: Session::new((config, mode), identity, now),
             assignment: None,
             stage: Stage::Waiting,
@@ -198,7 +197,8 @@ impl Replica {
 
     fn greeting(&self, promise: bool) -> ReplicaGreeting<'_> {
         let broker_id = self.id().unwrap_or_default();
-        ReplicaGreeting { broker_id, master_epoch: self.term().0, address: Some(&self.address), promise }
+        let releases = self.as_master().is_some_and(|master| master.releases_promises(self.now));
+        ReplicaGreeting { broker_id, master_epoch: self.term().0, address: Some(&self.address), promise, releases }
     }
 
     /// Another replica of ours asks where the log is, or for a promise; the answer.
@@ -208,7 +208,7 @@ impl Replica {
         let newest = if is_under_java { self.term() } else { self.term().max(self.spent) };
         let promises = other.promise && other.master_epoch >= newest.0 && self.as_master().is_none();
         if promises {
-            self.promised_until = self.now.plus(PROMISE_MILLIS);
+            (self.promised_until, self.has_promised) = (self.now.plus(PROMISE_MILLIS), true);
         }
         if other.master_epoch > self.term().0 {
             self.hurry();
@@ -232,7 +232,6 @@ impl Replica {
         &mut self,
         now: Now,
         (question, answer): (Question, Result<Command, String>),
-
         effects: &mut Vec<Effect>,
     ) {
         let news = match question {
@@ -266,6 +265,12 @@ impl Replica {
                 let source = answer.as_ref().and_then(|answer| source_in(answer, term));
                 let is_promoting = answer.is_some() && source.is_none();
                 slave.asks_at = Some(self.now.plus(if is_promoting { ASK_SOON_MILLIS } else { ASK_AGAIN_MILLIS }));
+                // In a rolling restart it may be the next master within its first second.
+                let releases =
+                    |answer: Command| ReplicaGreeting::decode(&answer.ext).is_ok_and(|master| master.releases);
+                if source.is_some() && !self.has_promised && answer.is_some_and(releases) {
+                    self.promised_until = self.now;
+                }
                 if source.is_some() {
                     slave.source = source;
                     effects.push(Effect::Follow);
@@ -372,138 +377,6 @@ impl Replica {
         };
         let ahead = [Some(self.promised_until), self.leaves_at].into_iter().flatten().filter(|at| *at > self.now);
         ahead.chain(role).chain(self.session.next_deadline()).min()
-    }
-}
-
-/// What the rest of the broker asks.
-impl Replica {
-    /// The id that the Controller has given it.
-    #[must_use]
-    pub fn id(&self) -> Option<BrokerId> {
-        self.session.id()
-    }
-
-    /// The master epoch that it obeys.
-    #[must_use]
-    pub fn term(&self) -> Term {
-        self.assignment.as_ref().map_or(Term(0), |assignment| assignment.epoch)
-    }
-
-    fn named(&self) -> Option<&(BrokerId, Arc<str>)> {
-        self.assignment.as_ref()?.master.as_ref()
-    }
-
-    fn is_named(&self) -> bool {
-        self.named().is_some_and(|(id, _)| Some(*id) == self.id())
-    }
-
-    pub(super) fn as_master(&self) -> Option<&Master> {
-        if let Stage::Master(master) = &self.stage { Some(master) } else { None }
-    }
-
-    fn phase(&self) -> Option<Phase> {
-        self.as_master().map(|master| master.phase)
-    }
-
-    /// Whether it has the role of the master.
-    #[must_use]
-    pub fn leads(&self) -> bool {
-        self.phase() == Some(Phase::Leading)
-    }
-
-    /// Whether it would take a message then, because nobody else can.
-    #[must_use]
-    pub fn may_write(&self, now: Moment) -> bool {
-        self.as_master().is_some_and(|master| master.may_write(now))
-    }
-
-    /// Whether it leads and shows all that earlier masters may have shown, when so much is dispatched.
-    pub(in crate::broker) fn shows_all(&self, dispatched: PhysicalOffset) -> bool {
-        self.as_master().is_some_and(|master| master.phase == Phase::Leading && dispatched >= master.start)
-    }
-
-    pub(in crate::broker) fn waits_to_lead(&self) -> bool {
-        self.phase() == Some(Phase::Promoting) && self.now >= self.promised_until
-    }
-
-    /// Whether what a link of this term brings belongs into the log.
-    pub(in crate::broker) fn follows_in(&self, link: Term) -> bool {
-        matches!(self.stage, Stage::Slave(_)) && link == self.term()
-    }
-
-    /// Where the master is that it follows, once that has answered.
-    pub(super) fn master(&self) -> Upstream {
-        let Stage::Slave(Slave { source: Some((ha_address, _)), .. }) = &self.stage else { return Upstream::default() };
-        let address = self.named().map(|(_, address)| address.to_string());
-        Upstream { address, ha_address: Some(ha_address.clone()), local_link: None }
-    }
-
-    /// What its links have to know.
-    pub(in crate::broker) fn for_links(&self) -> Controlled {
-        Controlled {
-            id: self.id().unwrap_or_default(),
-            confirmed: self.confirmed,
-            is_learner: self.mode.is_learner,
-            knows_master: matches!(self.stage, Stage::Slave(Slave { source: Some(_), .. })),
-            master_is_java: matches!(self.stage, Stage::Slave(Slave { source: Some((_, true)), .. })),
-        }
-    }
-
-    /// The slaves that a message waits for, when the configuration wants so many copies (Java: `CommitLog.asyncPutMessage`).
-    pub(in crate::broker) fn needed(&self, copies: usize, waits: bool) -> Result<usize, NotEnough> {
-        let Some(master) = self.as_master().filter(|_| waits) else { return Ok(0) };
-        let in_sync = master.set.agreed().len() + 1;
-        if in_sync < self.min_in_sync {
-            return Err(NotEnough { in_sync, needed: self.min_in_sync });
-        }
-        Ok(if self.mode.all_ack { WHOLE_SET } else { copies.saturating_sub(1) })
-    }
-
-    /// Up to where so many slaves of the set have the log.
-    pub(in crate::broker) fn held_by(&self, slaves: usize) -> Option<PhysicalOffset> {
-        let set = &self.as_master()?.set;
-        Some(match slaves {
-            0 => PhysicalOffset(i64::MAX),
-            WHOLE_SET => set.confirmed(),
-            slaves => set.held_by(slaves),
-        })
-    }
-
-    /// What it waits for before it serves anybody.
-    pub(in crate::broker) fn waits_for(&self) -> Option<String> {
-        Some(match (self.session.trouble(), &self.assignment) {
-            _ if self.has_had_role => return None,
-            (Some(trouble), _) => format!("a Controller ({trouble})"),
-            (None, None) => "a Controller".to_owned(),
-            (None, Some(_)) => format!("a master: {}", self.status()),
-        })
-    }
-
-    /// What the container is told.
-    #[must_use]
-    pub fn status(&self) -> ReplicaStatus {
-        let mut sync_state_set: Ids = match self.as_master() {
-            Some(master) => master.set.agreed().iter().copied().chain(self.id()).collect(),
-            None => self.assignment.iter().flat_map(|told| &told.set.sync_state_set).copied().map(BrokerId).collect(),
-        };
-        sync_state_set.sort_unstable();
-        let role = match self.stage {
-            Stage::Slave(_) if self.mode.is_learner => ReplicaRole::Learner,
-            Stage::Slave(_) => ReplicaRole::Slave,
-            _ if self.may_write(self.now) => ReplicaRole::Master,
-            _ if self.leads() => ReplicaRole::Fenced,
-            _ => ReplicaRole::Waiting,
-        };
-        let (master, controller) = (self.named().cloned(), self.session.leader().cloned());
-        ReplicaStatus {
-            id: self.id(),
-            role,
-            epoch: self.term(),
-            master,
-            sync_state_set,
-            controller,
-            in_doubt: self.in_doubt,
-        }
     }
 }
 

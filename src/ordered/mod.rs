@@ -9,12 +9,36 @@
 //!
 //! Where a map is part of a body or of a configuration, programs know it as a `BTreeMap`, and it stays one.
 
+mod sorting;
+
 use std::borrow::Borrow;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::{slice, vec};
 
+pub use sorting::Sorting;
+
 /// Bytes of one piece: so much may have to move when an entry comes or goes.
 const PIECE_BYTES: usize = 4096;
+
+/// Makes a `BTreeMap` entry by entry. `collect` sorts first, and that sort is compiled anew for each place that calls it: 12 kB of program each.
+pub trait CollectMap<K: Ord, V>: Iterator<Item = (K, V)> + Sized {
+    /// Of equal keys the last one counts.
+    fn collect_map(self) -> BTreeMap<K, V> {
+        let mut map = BTreeMap::new();
+        map.extend(self);
+        map
+    }
+}
+
+impl<K: Ord, V, I: Iterator<Item = (K, V)>> CollectMap<K, V> for I {}
+
+/// The same for a `BTreeSet`.
+pub fn set_of<T: Ord>(items: impl Iterator<Item = T>) -> BTreeSet<T> {
+    let mut set = BTreeSet::new();
+    set.extend(items);
+    set
+}
 
 /// Entries in the order of their keys.
 #[derive(Clone)]
@@ -463,6 +487,7 @@ mod tests {
     type Large = [u64; 70];
 
     proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..Default::default() })]
         #[test]
         fn it_is_what_a_btree_map_would_be(steps in prop::collection::vec(step(), 0..1500), after in 0..400_u16) {
             let (mut map, mut twin) = (OrderedMap::<u16, Large>::new(), BTreeMap::new());

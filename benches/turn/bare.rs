@@ -1,0 +1,82 @@
+//! The system calls of a message and nothing else: what no broker that makes them can go below on this machine.
+
+use std::fs::File;
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::time::{Duration, Instant};
+
+use rustix::buffer::spare_capacity;
+use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
+use rustix::fs::FallocateFlags;
+use rustix::time::{ClockId, clock_gettime};
+
+/// About as long as a send of 1 KiB and its record, and as an answer or a pull.
+const MESSAGE: [u8; 1200] = [b'x'; 1200];
+const HEADER: [u8; 300] = [b'x'; 300];
+
+/// Microseconds of CPU for a message that is read, written, answered and given to a consumer who asks again, 2,000 times a second.
+pub fn quiet() -> f64 {
+    const MESSAGES: u32 = 8_000;
+    let port = TcpListener::bind("127.0.0.1:0").unwrap();
+    let [[mut producer, from_producer], [mut consumer, from_consumer]] = [(); 2].map(|()| {
+        let ends = [TcpStream::connect(port.local_addr().unwrap()).unwrap(), port.accept().unwrap().0];
+        ends.iter().for_each(|end| end.set_nodelay(true).unwrap());
+        ends
+    });
+    std::thread::spawn(move || {
+        while consumer.write_all(&HEADER).is_ok() && consumer.read_exact(&mut [0; MESSAGE.len()]).is_ok() {}
+    });
+    std::thread::spawn(move || {
+        let began = Instant::now();
+        for number in 0..MESSAGES {
+            std::thread::sleep((Duration::from_micros(500) * number).saturating_sub(began.elapsed()));
+            producer.write_all(&MESSAGE).unwrap();
+            producer.read_exact(&mut [0; HEADER.len()]).unwrap();
+        }
+    });
+    let log = log();
+    cpu_micros(|| serve([from_producer, from_consumer], log)) / f64::from(MESSAGES)
+}
+
+/// Until the producer, who is the first, has gone.
+fn serve(mut clients: [TcpStream; 2], mut log: File) {
+    let epoll = epoll::create(CreateFlags::CLOEXEC).unwrap();
+    for (number, client) in (0..).zip(&clients) {
+        epoll::add(&epoll, client, EventData::new_u64(number), EventFlags::IN).unwrap();
+    }
+    let (mut ready, mut bytes) = (Vec::with_capacity(clients.len()), MESSAGE);
+    loop {
+        epoll::wait(&epoll, spare_capacity(&mut ready), None).unwrap();
+        for number in ready.drain(..).map(|event| event.data.u64() as usize) {
+            if clients[number].read(&mut bytes).unwrap() == 0 {
+                return;
+            }
+            if number == 0 {
+                log.write_all(&bytes).unwrap();
+                clients[0].write_all(&HEADER).unwrap();
+                clients[1].write_all(&bytes).unwrap();
+            }
+        }
+    }
+}
+
+/// Microseconds of CPU for a record that is written with 255 others.
+pub fn write() -> f64 {
+    const WRITES: usize = 2_000;
+    const RECORDS: usize = 256;
+    let (mut log, records) = (log(), MESSAGE.repeat(RECORDS));
+    cpu_micros(|| (0..WRITES).for_each(|_| log.write_all(&records).unwrap())) / (WRITES * RECORDS) as f64
+}
+
+fn log() -> File {
+    let file = tempfile::tempfile_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, 1 << 30).unwrap();
+    file
+}
+
+fn cpu_micros(work: impl FnOnce()) -> f64 {
+    let used = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap();
+    let before = used();
+    work();
+    (used() - before).as_secs_f64() * 1e6
+}

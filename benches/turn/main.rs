@@ -1,0 +1,146 @@
+//! What a message costs one broker, and how much of that is its one task's, which no number of cores makes faster.
+//!
+//!     cargo bench --bench turn                      about 2 minutes
+//!     cargo bench --bench turn -- --before FILE     in turns with another build of this program
+//!     cargo bench --bench turn -- --java            and with a warm Java broker (needs java and mvn)
+//!
+//! The time of the turns is that of `/metrics`. It is time on the clock, so it holds what the kernel gave to others meanwhile.
+
+#![allow(clippy::disallowed_methods, reason = "a bench starts processes and waits for them")]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a bench that cannot go on ends")]
+
+mod bare;
+mod flood;
+#[path = "../harness/mod.rs"]
+mod harness;
+
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use clap::Parser;
+
+use harness::deployment::{Deployment, Group, Kind, Plan};
+use harness::figures::{median, show};
+use harness::generator::{self, Generator};
+use harness::machine::Machine;
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_mqcontainer");
+const TOPIC: &str = "turn";
+/// Messages that are there to be pulled.
+const BACKLOG: f64 = 1e6;
+
+/// What a message costs one broker and its turn
+#[derive(Parser)]
+struct Arguments {
+    /// Turns of each server
+    #[arg(long, default_value_t = 5)]
+    rounds: usize,
+    /// Another build of the program
+    #[arg(long, value_name = "FILE")]
+    before: Option<PathBuf>,
+    /// Java's broker too, where there is little to do
+    #[arg(long)]
+    java: bool,
+    /// Passed by cargo
+    #[arg(long, hide = true)]
+    bench: bool,
+}
+
+/// Puts a load on a broker; how many messages that was.
+type Load = fn(&Deployment) -> f64;
+
+const QUIET: &str = "2,000 sends/s with a waiting consumer";
+const BATCH: &str = "in a batch of 64";
+
+/// The light ones first: what floods leave to be done would be counted for them.
+const LOADS: [(&str, Load); 5] = [
+    (QUIET, |broker| {
+        let consumer = consume(broker, "--connections 1 --from last --duration 4s");
+        let sent = messages(start(broker, "send --connections 1 --rate 2000 --duration 4s"));
+        assert!((0.9..1.1).contains(&(messages(consumer) / sent)), "the consumer has not read what was sent");
+        sent
+    }),
+    ("synchronous send", |broker| messages(start(broker, "send --connections 1 --duration 2s"))),
+    ("pull of 32", |broker| messages(consume(broker, "--connections 4 --from first --duration 1s"))),
+    ("saturated send", |broker| flood::run(broker.port(), TOPIC, None, Duration::from_secs(2))),
+    (BATCH, |broker| flood::run(broker.port(), TOPIC, Some(64), Duration::from_secs(1))),
+];
+
+fn start(broker: &Deployment, line: &str) -> Generator {
+    let words: Vec<&str> =
+        line.split(' ').chain(["--warmup", "0s", "--topic", TOPIC, "--namesrv", &broker.namesrv]).collect();
+    Generator::start(Path::new(PROGRAM), broker.directory(), words[0], &words)
+}
+
+/// As a new group: a known one would go on where it was, so each side would read something else, and at last nothing.
+fn consume(broker: &Deployment, line: &str) -> Generator {
+    static GROUPS: AtomicUsize = AtomicUsize::new(0);
+    start(broker, &format!("consume --group g{} {line}", GROUPS.fetch_add(1, Ordering::Relaxed)))
+}
+
+fn messages(generator: Generator) -> f64 {
+    generator.load().expect("the load has failed").messages
+}
+
+fn deploy(kind: Kind, server: PathBuf) -> Deployment {
+    let java = kind.is_java().then(harness::process::java_class_path);
+    let conf = "waitTimeMillsInSendQueue=10000".to_owned();
+    let broker =
+        Deployment::start(&Plan { kind, brokers: 1, group: Group::Masters, server, java, sync_flush: false, conf });
+    // It makes the topic.
+    messages(start(&broker, "send --duration 100ms"));
+    if kind.is_java() {
+        generator::until_steady(Path::new(PROGRAM), &broker, TOPIC);
+        let consumer = start(&broker, "consume --connections 4 --from last --duration 40s");
+        messages(start(&broker, "send --connections 2 --duration 40s"));
+        messages(consumer);
+    } else {
+        let mut backlog = 0.0;
+        while backlog < BACKLOG {
+            backlog += flood::run(broker.port(), TOPIC, None, Duration::from_millis(100));
+        }
+    }
+    broker.pause();
+    broker
+}
+
+/// Microseconds for a message: of CPU, and of turns where they are counted.
+fn measure(broker: &mut Deployment, load: Load) -> (f64, Option<f64>) {
+    broker.resume();
+    let (cpu, turns) = (broker.usage().cpu, broker.turn_seconds());
+    let each = 1e6 / load(broker);
+    let cpu = (broker.usage().cpu - cpu).as_secs_f64() * each;
+    let turns = broker.turn_seconds().zip(turns).map(|(after, before)| (after - before) * each);
+    broker.pause();
+    (cpu, turns)
+}
+
+fn main() {
+    let arguments = Arguments::parse();
+    let mut sides = vec![("this build", deploy(Kind::OneContainer, PROGRAM.into()))];
+    sides.extend(arguments.before.map(|program| ("before", deploy(Kind::OneContainer, program))));
+    sides.extend(arguments.java.then(|| ("Java", deploy(Kind::JavaContainer, PROGRAM.into()))));
+    println!("{}\n\n| load | server | CPU, us | in the turn, us |\n|---|---|---|---|", Machine::now().line());
+    for (name, load) in LOADS {
+        let takes_part = sides.iter_mut().filter(|(_, broker)| name == QUIET || !broker.kind.is_java());
+        let mut runs: Vec<_> = takes_part.map(|side| (side, (Vec::new(), Vec::new()))).collect();
+        let mut bare = Vec::new();
+        for _ in 0..arguments.rounds {
+            bare.extend((name == QUIET).then(bare::quiet).or_else(|| (name == BATCH).then(bare::write)));
+            runs.iter_mut().for_each(|((_, broker), samples)| samples.extend([measure(broker, load)]));
+        }
+        for ((side, _), (cpu, turns)) in runs {
+            let [cpu, turns] =
+                [cpu, turns.into_iter().flatten().collect()].map(|all| median(all).map_or("-".to_owned(), show));
+            println!("| {name} | {side} | {cpu} | {turns} |");
+        }
+        if let Some(cpu) = median(bare) {
+            println!(
+                "| {name} | only its {} | {} | - |",
+                if name == BATCH { "write" } else { "system calls" },
+                show(cpu)
+            );
+        }
+    }
+}

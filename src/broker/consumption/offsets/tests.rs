@@ -1,0 +1,182 @@
+//! Offsets in their file, and between the brokers of a group.
+
+use super::*;
+
+const QUEUE: QueueId = QueueId(0);
+
+#[test]
+fn reads_what_java_writes() {
+    let java = br#"{
+	"dataVersion":{"counter":1,"stateVersion":0,"timestamp":1700000000000},
+	"groupTopicMap":{"g":["t"]},
+	"offsetTable":{"t@g":{0:12,1:7}},
+	"pullOffsetTable":{}
+}"#;
+    let offsets = ConsumerOffsets::from_json(java).unwrap();
+    let got = (offsets.get("t", "g", QUEUE), offsets.get("t", "g", QueueId(1)), offsets.get("t", "h", QUEUE));
+    assert_eq!(got, (Some(QueueOffset(12)), Some(QueueOffset(7)), None));
+    assert_eq!(ConsumerOffsets::from_json(&offsets.to_json()).unwrap().committed, offsets.committed);
+}
+
+#[test]
+fn groups_of_light_queues_stand_where_java_wants_them() {
+    let java = br#"{"dataVersion":{"counter":0,"stateVersion":0,"timestamp":1},"lmqOffsetTable":{"%LMQ%t@%LMQ%g":7},"offsetTable":{"t@g":{0:12}}}"#;
+    let mut offsets = ConsumerOffsets::from_json(java).unwrap();
+    assert_eq!(offsets.get("%LMQ%t", "%LMQ%g", QUEUE), Some(QueueOffset(7)));
+    let plain = String::from_utf8(offsets.to_json()).unwrap();
+    assert!(plain.contains(r#""%LMQ%t@%LMQ%g":{"0":7}"#), "{plain}");
+    offsets.sets_lmq_apart(true);
+    let apart = String::from_utf8(offsets.to_json()).unwrap();
+    for table in [r#""lmqOffsetTable":{"%LMQ%t@%LMQ%g":7}"#, r#""offsetTable":{"t@g":{"0":12}}"#] {
+        assert!(apart.contains(table), "{apart}");
+    }
+}
+
+#[test]
+fn a_reset_hides_commits_until_the_client_has_followed() {
+    let mut offsets = ConsumerOffsets::default();
+    assert!(offsets.commit(Millis(1), "t", "g", QUEUE, QueueOffset(9)));
+    offsets.reset(Millis(2), "t", "g", QUEUE, QueueOffset(3));
+    assert!(!offsets.commit(Millis(3), "t", "g", QUEUE, QueueOffset(10)));
+    assert_eq!(offsets.get("t", "g", QUEUE), Some(QueueOffset(3)));
+    assert_eq!(offsets.take_reset("t", "g", QUEUE), Some(QueueOffset(3)));
+    assert_eq!(offsets.take_reset("t", "g", QUEUE), None);
+    assert!(offsets.commit(Millis(4), "t", "g", QUEUE, QueueOffset(4)));
+    assert_eq!(offsets.get("t", "g", QUEUE), Some(QueueOffset(4)));
+}
+
+#[test]
+fn the_log_of_a_group_says_everything_once() {
+    let mut offsets = ConsumerOffsets::default();
+    offsets.commit(Millis(0), "t", "old", QUEUE, QueueOffset(1));
+    offsets.commit(Millis(0), "t", "g", QUEUE, QueueOffset(4));
+    assert!(!offsets.is_unlogged(), "it leads no group");
+    offsets.log_changes(true);
+    let mut other = ConsumerOffsets::default();
+    while offsets.is_unlogged() {
+        other.apply(offsets.take_unlogged(1));
+    }
+    assert_eq!(other.committed, offsets.committed);
+    offsets.commit(Millis(2), "t", "g", QUEUE, QueueOffset(4));
+    assert!(!offsets.is_unlogged(), "who stands still costs nothing");
+    offsets.commit(Millis(2), "t", "g", QUEUE, QueueOffset(5));
+    offsets.remove_group(Millis(2), "old");
+    let lost = offsets.take_unlogged(usize::MAX);
+    offsets.log_again(&lost);
+    let written = table_from_file(table_to_file(&offsets.take_unlogged(usize::MAX)));
+    assert_eq!(written, lost);
+    other.apply(written);
+    assert_eq!((other.committed.len(), other.get("t", "g", QUEUE)), (1, Some(QueueOffset(5))));
+}
+
+#[test]
+fn deleted_groups_and_topics_leave_nothing() {
+    let mut offsets = ConsumerOffsets::default();
+    for (topic, group) in [("a", "g"), ("a", "h"), ("b", "g")] {
+        offsets.commit(Millis(0), topic, group, QUEUE, QueueOffset(1));
+    }
+    offsets.remove_group(Millis(1), "g");
+    assert_eq!(offsets.iter().map(|(key, _)| key.clone()).collect::<Vec<_>>(), [TopicGroup::key("a", "h")]);
+    offsets.remove_topic(Millis(1), "a");
+    assert_eq!(offsets.iter().count(), 0);
+}
+
+fn at(offsets: &ConsumerOffsets, group: &str) -> Option<i64> {
+    offsets.committed.get(&TopicGroup::key("t", group))?.get(&QUEUE).map(|offset| offset.0)
+}
+
+/// As another broker reads it, or the same one after a restart.
+fn copy(offsets: &ConsumerOffsets) -> ConsumerOffsets {
+    ConsumerOffsets::from_json(&offsets.to_json()).unwrap()
+}
+
+fn table(offsets: &[(&str, i64)]) -> ConsumerOffsets {
+    let mut table = ConsumerOffsets::default();
+    for (group, offset) in offsets {
+        table.commit(Millis(1), "t", group, QUEUE, QueueOffset(*offset));
+    }
+    table
+}
+
+#[test]
+fn a_slave_that_was_away_undoes_nothing() {
+    let mut master = table(&[("reset", 500), ("back", 500), ("gone", 500), ("again", 500), ("on", 500)]);
+    let mut slave = copy(&master);
+    master.reset(Millis(10), "t", "reset", QUEUE, QueueOffset(100));
+    // As `mqadmin` moves a group without consumers.
+    master.commit(Millis(10), "t", "back", QUEUE, QueueOffset(100));
+    master.remove_group(Millis(10), "gone");
+    master.remove_group(Millis(10), "again");
+    master.commit(Millis(11), "t", "again", QUEUE, QueueOffset(3));
+    // Consumers went on at the slave, which says so with newer versions than the master has.
+    for offset in 0..1_000 {
+        slave.commit(Millis(20), "t", "on", QUEUE, QueueOffset(501 + offset));
+    }
+    let expected = [("reset", Some(100)), ("back", Some(100)), ("gone", None), ("again", Some(3)), ("on", Some(1_500))];
+    let check =
+        |offsets: &ConsumerOffsets| assert_eq!(expected.map(|(group, _)| (group, at(offsets, group))), expected);
+    let java = ConsumerOffsets {
+        is_javas: true,
+        version: DataVersion::new(Millis(1)),
+        ..copy(&table(&[("reset", 500), ("gone", 500)]))
+    };
+    for slave in [java, copy(&slave)] {
+        let mut back = copy(&master);
+        back.raise(Millis(30), slave, |_| true);
+        master = back;
+    }
+    check(&master);
+    let mut slave = copy(&slave);
+    slave.adopt(copy(&master));
+    check(&slave);
+    // And the other way round: the master has lost its last moments.
+    let mut older = table(&[("reset", 500), ("back", 500), ("gone", 500), ("again", 500), ("on", 500)]);
+    older.raise(Millis(40), copy(&slave), |_| true);
+    check(&older);
+}
+
+#[test]
+fn what_a_slave_has_done_counts_however_busy_the_master_was() {
+    let mut master = table(&[("g", 1)]);
+    master.commit(Millis(2), "t", "g", QUEUE, QueueOffset(0));
+    let mut slave = copy(&master);
+    for _ in 0..1_000 {
+        master.commit(Millis(3), "t", "h", QUEUE, QueueOffset(7));
+    }
+    slave.commit(Millis(4), "t", "g", QUEUE, QueueOffset(9));
+    assert!(slave.version < master.version);
+    let java = ConsumerOffsets { rewinds: Rewinds::default(), is_javas: true, ..copy(&slave) };
+    for slave in [copy(&slave), java] {
+        let mut back = copy(&master);
+        assert_eq!((back.raise(Millis(5), slave, |_| true), at(&back, "g"), at(&back, "h")), (1, Some(9), Some(7)));
+    }
+}
+
+#[test]
+fn a_member_has_what_its_leader_has_and_nothing_else() {
+    let holding = |offsets: &[(&str, i64)], position: i64| {
+        let mut table = table(offsets);
+        table.hold_log_to(Some(PhysicalOffset(position)));
+        copy(&table)
+    };
+    // Deleted while it was away; the record comes later.
+    let mut member = holding(&[("gone", 5), ("g", 5)], 10);
+    member.adopt(holding(&[("g", 6)], 50));
+    assert_eq!((at(&member, "gone"), at(&member, "g"), member.position()), (None, Some(6), Some(PhysicalOffset(50))));
+    assert!(member.holds(PhysicalOffset(49)) && !member.holds(PhysicalOffset(50)));
+    // The topic was made again before the leader's table came.
+    member.topic_gone(Millis(1), PhysicalOffset(40), "t");
+    assert_eq!(at(&member, "g"), Some(6));
+    // Still under way from a leader that was deposed.
+    member.adopt(holding(&[("gone", 5)], 49));
+    assert_eq!((at(&member, "gone"), at(&member, "g")), (None, Some(6)));
+    // An older release says no position.
+    member.adopt(table(&[("g", 8)]));
+    member.adopt(table(&[]));
+    assert_eq!((at(&member, "g"), member.position()), (Some(8), Some(PhysicalOffset(50))));
+    member.topic_gone(Millis(1), PhysicalOffset(60), "t");
+    assert_eq!(member.pairs(), 0);
+    let mut member = holding(&[("gone", 5)], 10);
+    member.adopt(holding(&[], 50));
+    assert_eq!(member.pairs(), 0);
+}

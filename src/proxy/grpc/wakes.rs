@@ -1,0 +1,49 @@
+//! A connection and its calls share a task and wake each other all the time. For a task that wakes itself the runtime wakes a second
+//! thread, which costs more than a call; so such wakes are kept from it.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering::SeqCst};
+use std::task::{Context, Poll, Wake, Waker};
+
+use futures_util::task::AtomicWaker;
+
+/// Polls in a row before other tasks have their turn.
+const POLLS_MAX: usize = 8;
+
+const WAITING: u8 = 0;
+const RUNNING: u8 = 1;
+const WOKEN: u8 = 2;
+
+#[derive(Default)]
+struct Wakes {
+    state: AtomicU8,
+    task: AtomicWaker,
+}
+
+impl Wake for Wakes {
+    fn wake(self: Arc<Self>) {
+        if self.state.swap(WOKEN, SeqCst) == WAITING {
+            self.task.wake();
+        }
+    }
+}
+
+/// Polls `future` again at once when it was woken while it ran.
+pub(super) fn coalesced<F: Future>(mut future: Pin<&mut F>) -> impl Future<Output = F::Output> {
+    let wakes = Arc::new(Wakes::default());
+    let waker = Waker::from(Arc::clone(&wakes));
+    poll_fn(move |context| {
+        wakes.task.register(context.waker());
+        for _ in 0..POLLS_MAX {
+            wakes.state.swap(RUNNING, SeqCst);
+            let polled = future.as_mut().poll(&mut Context::from_waker(&waker));
+            if polled.is_ready() || wakes.state.compare_exchange(RUNNING, WAITING, SeqCst, SeqCst).is_ok() {
+                return polled;
+            }
+        }
+        wakes.task.wake();
+        Poll::Pending
+    })
+}

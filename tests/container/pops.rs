@@ -1,0 +1,135 @@
+//! Those who pop, on real sockets: many polls beside an ack, and a consumer that does not read.
+
+use bytes::BytesMut;
+use mqcontainer::protocol::codes::{request, response};
+use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::frame;
+use mqcontainer::protocol::headers::pop::{AckRequest, PopRequest, PopResponse, init_mode};
+use mqcontainer::protocol::ids::{QueueId, QueueOffset};
+use mqcontainer::protocol::pop::Receipts;
+use mqcontainer::remoting::Limits;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpSocket, TcpStream};
+
+use crate::metrics::until_shown;
+use crate::support::{DEADLINE, Outcome, Peer, Running, broker_table, create_topic_command, free_port, until};
+
+/// A consumer that reads only when it is told to.
+struct Consumer(TcpStream, BytesMut);
+
+impl Consumer {
+    async fn connect(broker: &str) -> Outcome<Consumer> {
+        let socket = TcpSocket::new_v4()?;
+        socket.set_recv_buffer_size(128 << 10)?;
+        Ok(Consumer(socket.connect(broker.parse()?).await?, BytesMut::new()))
+    }
+
+    async fn ask(&mut self, command: &Command, times: usize) -> Outcome<()> {
+        Ok(self.0.write_all(&frame::encode_to_bytes(command).repeat(times)).await?)
+    }
+
+    /// The next success. No poll may have run out of time before it.
+    async fn success(&mut self) -> Outcome<Command> {
+        loop {
+            match frame::decode(&mut self.1)? {
+                Some(answer) if answer.code == response::SUCCESS => return Ok(answer),
+                Some(answer) => assert_eq!(answer.code, response::POLLING_FULL, "{:?}", answer.remark),
+                None => assert!(tokio::time::timeout(DEADLINE, self.0.read_buf(&mut self.1)).await?? > 0),
+            }
+        }
+    }
+}
+
+async fn start() -> Outcome<(Running, Peer, String)> {
+    let (port, peer) = (free_port(), Peer::new());
+    let (running, broker) = (Running::start(&broker_table("a", port)).await?, format!("127.0.0.1:{port}"));
+    for topic in ["T", "empty"] {
+        peer.call(&broker, create_topic_command(topic, "NORMAL", 1)).await?;
+    }
+    Ok((running, peer, broker))
+}
+
+/// A long poll for one message.
+fn pop(topic: &str, consumer_group: &str) -> Command {
+    let mut command = Command { code: request::POP_MESSAGE, ..Command::default() };
+    let long = PopRequest { invisible_time: 600_000, poll_time: 120_000, ..PopRequest::default() };
+    PopRequest { topic, consumer_group, max_msg_nums: 1, init_mode: init_mode::MIN, ..long }.encode(&mut command.ext);
+    command
+}
+
+/// As of a Proxy that has one connection for all its consumers.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_ack_passes_more_polls_than_a_connection_may_have() -> Outcome<()> {
+    let (running, peer, broker) = start().await?;
+    peer.send(&broker, "T", "m").await?;
+    let popped = peer.call(&broker, pop("T", "g")).await?;
+    let receipts = Receipts::read(&PopResponse::decode(&popped.ext)?, "a")?;
+    let extra_info = &receipts.handle("T", QueueId(0), QueueOffset(0)).ok_or("no handle")?.to_string();
+    let mut ack = Command { code: request::ACK_MESSAGE, ..Command::default() };
+    AckRequest { topic: "T", consumer_group: "g", extra_info, ..AckRequest::default() }.encode(&mut ack.ext);
+
+    let mut proxy = Consumer::connect(&broker).await?;
+    for group in 0..=Limits::default().inflight_per_connection / 128 {
+        proxy.ask(&pop("empty", &format!("g{group}")), 128).await?;
+        proxy.ask(&ack, 1).await?;
+        proxy.success().await?;
+    }
+
+    for (name, label, value) in [
+        ("rocketmq_pop_revive_in_message_total{", "\"ACK\"", " 1"),
+        ("rocketmq_pop_revive_out_message_total{", "\"CK\"", " 1"),
+        ("rocketmq_pop_checkpoint_buffer_size{", "", " 0"),
+        ("rocketmq_pop_offset_buffer_size{", "", " 0"),
+    ] {
+        let is_it = |line: &str| line.starts_with(name) && line.contains(label) && line.ends_with(value);
+        until(name, || async { running.page("/metrics").await.is_ok_and(|(_, page)| page.lines().any(is_it)) }).await;
+    }
+    drop(proxy);
+    running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn who_does_not_read_leaves_the_messages_to_others() -> Outcome<()> {
+    // Of 1 MiB each: half of them are more than the kernel holds.
+    const MESSAGES: usize = 32;
+    let (running, peer, broker) = start().await?;
+    let mut slow = Consumer::connect(&broker).await?;
+    slow.ask(&pop("T", "g"), MESSAGES).await?;
+    slow.ask(&Command { code: request::POLLING_INFO, ..pop("T", "g") }, 1).await?;
+    assert_eq!(slow.success().await?.ext.get("pollingNum"), Some(&*MESSAGES.to_string()));
+    for _ in 0..MESSAGES {
+        peer.send(&broker, "T", &"x".repeat(1 << 20)).await?;
+    }
+    for _ in 0..MESSAGES / 2 {
+        peer.call(&broker, pop("T", "g")).await?;
+    }
+    // When it reads again it gets the rest.
+    for _ in 0..MESSAGES / 2 {
+        assert!(slow.success().await?.body.len() > 1 << 20);
+    }
+    running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_comes_again_is_counted() -> Outcome<()> {
+    let (running, peer, broker) = start().await?;
+    for invisible in ["600000", "600000", "1"] {
+        peer.send(&broker, "T", "m").await?;
+        let mut command = pop("T", "g");
+        command.ext.set("invisibleTime", invisible);
+        peer.call(&broker, command).await?;
+    }
+    for (name, labels, value) in [
+        ("rocketmq_pop_revive_retry_messages_total", "topic=\"T\"", 1.0),
+        ("rocketmq_pop_revive_in_message_total", "\"CK\"", 3.0),
+        ("rocketmq_pop_checkpoint_buffer_size", "", 2.0),
+        ("rocketmq_pop_revive_lag_milliseconds", "", 0.0),
+        ("rocketmq_pop_revive_latency_milliseconds", "", 0.0),
+    ] {
+        until_shown(&running, name, labels, &[value]).await;
+    }
+    running.stop().await;
+    Ok(())
+}
