@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::error::Place;
 use super::raw::{Properties, RawEntry, RawTable, RawValue};
+use crate::protocol::properties_text::{self, Entry, lines};
 
 /// `key=value` lines, as the answers to GET_BROKER_CONFIG (26) and GET_NAMESRV_CONFIG (319) carry them.
 #[must_use]
@@ -17,14 +18,11 @@ pub fn properties_text(values: &BTreeMap<String, String>) -> String {
 /// Values are trimmed at both ends, which Java does only for texts.
 pub fn read_properties(file: &Arc<Path>, text: &str) -> RawTable {
     let place = |line| Place { file: file.clone(), line };
-    let entries = logical_lines(text).map(|line| {
-        let (key, value) = split(&line.text);
-        RawEntry {
-            key: unescape(key),
-            value: RawValue::Text(unescape(value).trim().to_owned()),
-            place: place(line.first),
-            properties: Some(Properties { lost_backslash: loses_backslash(value) }),
-        }
+    let entries = entries(text).map(|entry| RawEntry {
+        key: unescape(&entry.key),
+        value: RawValue::Text(unescape(&entry.value).trim().to_owned()),
+        place: place(entry.first_line),
+        properties: Some(Properties { lost_backslash: loses_backslash(&entry.value) }),
     });
     RawTable { place: place(1), entries: entries.collect() }
 }
@@ -34,59 +32,18 @@ pub fn read_properties(file: &Arc<Path>, text: &str) -> RawTable {
 #[must_use]
 pub fn with_value(text: &str, key: &str, value: &str) -> String {
     let line = format!("{key}={}\n", escape(value));
-    let found = logical_lines(text).filter(|line| unescape(split(&line.text).0) == key).last();
-    let mut lines: Vec<String> = text.lines().map(|line| format!("{line}\n")).collect();
+    let found = entries(text).filter(|entry| unescape(&entry.key) == key).last();
+    let mut lines: Vec<String> = lines(text).map(|line| format!("{line}\n")).collect();
     match found {
-        Some(found) => drop(lines.splice(found.first - 1..found.last, [line])),
+        Some(found) => drop(lines.splice(found.first_line - 1..found.last_line, [line])),
         None => lines.push(line),
     }
     lines.concat()
 }
 
-/// A line with its continuations.
-struct LogicalLine {
-    text: String,
-    first: usize,
-    last: usize,
-}
-
-fn logical_lines(text: &str) -> impl Iterator<Item = LogicalLine> {
-    let mut lines = text.lines().enumerate();
-    std::iter::from_fn(move || {
-        let (index, first) = lines
-            .by_ref()
-            .map(|(index, line)| (index, line.trim_start()))
-            .find(|(_, line)| !line.is_empty() && !line.starts_with(['#', '!']))?;
-        let mut logical = LogicalLine { text: first.to_owned(), first: index + 1, last: index + 1 };
-        while continues(&logical.text) {
-            logical.text.pop();
-            let Some((index, next)) = lines.next() else {
-                break;
-            };
-            logical.text.push_str(next.trim_start());
-            logical.last = index + 1;
-        }
-        Some(logical)
-    })
-}
-
-/// An odd number of backslashes at the end.
-fn continues(line: &str) -> bool {
-    line.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1
-}
-
-/// Key and value, both still escaped: the key ends at the first `=`, `:` or blank that is not escaped.
-fn split(line: &str) -> (&str, &str) {
-    let mut escaped = false;
-    let end = line.find(|c: char| {
-        let ends = !escaped && (c == '=' || c == ':' || c.is_ascii_whitespace());
-        escaped = !escaped && c == '\\';
-        ends
-    });
-    let (key, rest) = line.split_at(end.unwrap_or(line.len()));
-    let rest = rest.trim_start();
-    let rest = rest.strip_prefix(['=', ':']).unwrap_or(rest);
-    (key, rest.trim_start())
+/// What is copied from a web page has other blanks than Java's.
+fn entries(text: &str) -> impl Iterator<Item = Entry> {
+    properties_text::entries(text, char::is_whitespace)
 }
 
 /// Whether a backslash is taken away that its writer most likely meant: one before a letter that needs none, or in `D:\store`.
@@ -108,28 +65,7 @@ fn loses_backslash(text: &str) -> bool {
 }
 
 fn unescape(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    let mut chars = text.chars();
-    while let Some(c) = chars.next() {
-        if c != '\\' {
-            out.push(c);
-            continue;
-        }
-        match chars.next() {
-            Some('t') => out.push('\t'),
-            Some('n') => out.push('\n'),
-            Some('r') => out.push('\r'),
-            Some('f') => out.push('\u{c}'),
-            Some('u') => {
-                let digits: String = chars.by_ref().take(4).collect();
-                let code = u32::from_str_radix(&digits, 16).ok();
-                out.push(code.and_then(char::from_u32).unwrap_or('\u{fffd}'));
-            }
-            Some(other) => out.push(other),
-            None => {}
-        }
-    }
-    out
+    properties_text::unescape(text).0
 }
 
 fn escape(value: &str) -> String {
@@ -167,6 +103,11 @@ mod tests {
             "a\\ b=c\\:\\\\d\nunicode=\\u00e9\\uZZZZ\nlast=\\",
             &[("a b", "c:\\d", 1), ("unicode", "\u{e9}\u{fffd}", 2), ("last", "", 3)],
         );
+    }
+
+    #[test]
+    fn two_escapes_may_make_one_character_and_a_return_ends_a_line() {
+        check("a=\\uD83D\\uDE00\r\u{a0}b=c", &[("a", "\u{1F600}", 1), ("b", "c", 2)]);
     }
 
     #[test]

@@ -3,9 +3,6 @@
 //! Comments start with `#` or `!`; the key ends at the first `=`, `:` or blank that is not escaped; a backslash escapes, also
 //! the end of a line; `\uXXXX` is a UTF-16 unit. Unlike Java's reader, which takes bytes as Latin-1, other characters stay themselves.
 
-use std::iter::Peekable;
-use std::str::Chars;
-
 /// A `\u` that is not followed by four hex digits.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: \\u is not followed by four hex digits")]
@@ -19,108 +16,79 @@ pub struct MalformedEscape {
 /// # Errors
 /// An escape cannot be read.
 pub fn parse(text: &str) -> Result<Vec<(String, String)>, MalformedEscape> {
-    let mut pairs = Vec::new();
-    for (line, content) in logical_lines(text) {
-        let mut chars = content.chars().peekable();
-        let key = read_key(&mut chars, line)?;
-        skip_separator(&mut chars);
-        let value = read_value(&mut chars, line)?;
-        pairs.push((key, value));
-    }
-    Ok(pairs)
+    let pairs = entries(text, |character| matches!(character, ' ' | '\t' | '\u{c}')).map(|entry| {
+        match (unescape(&entry.key), unescape(&entry.value)) {
+            ((key, true), (value, true)) => Ok((key, value)),
+            _ => Err(MalformedEscape { line: entry.first_line }),
+        }
+    });
+    pairs.collect()
 }
 
-/// Lines without comments and blank ones, joined where the end of one is escaped.
-fn logical_lines(text: &str) -> Vec<(usize, String)> {
-    let mut lines = Vec::new();
-    let mut open: Option<(usize, String)> = None;
-    for (index, natural) in text.split(['\n', '\r']).enumerate() {
-        let content = natural.trim_start_matches(is_blank);
-        let (number, mut joined) = match open.take() {
-            Some(line) => line,
-            None if content.is_empty() || content.starts_with(['#', '!']) => continue,
-            None => (index + 1, String::new()),
+/// A key and its value, both still escaped, and the lines that they stand in, counted from 1.
+pub(crate) struct Entry {
+    pub key: String,
+    pub value: String,
+    pub first_line: usize,
+    pub last_line: usize,
+}
+
+/// The lines of a text; they end with `\n`, `\r` or both.
+pub(crate) fn lines(text: &str) -> impl Iterator<Item = &str> {
+    text.lines().flat_map(|line| line.split('\r'))
+}
+
+/// All but comments and empty lines. What `is_blank` is dropped before a key and before a value.
+pub(crate) fn entries(text: &str, is_blank: fn(char) -> bool) -> impl Iterator<Item = Entry> {
+    let mut lines = (1..).zip(lines(text).map(move |line| line.trim_start_matches(is_blank)));
+    std::iter::from_fn(move || {
+        let (first_line, first) = lines.find(|(_, line)| !line.is_empty() && !line.starts_with(['#', '!']))?;
+        let (mut joined, mut last_line) = (first.to_owned(), first_line);
+        while joined.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1 {
+            joined.pop();
+            let Some((number, next)) = lines.next() else { break };
+            joined.push_str(next);
+            last_line = number;
+        }
+        let (key, rest) = joined.split_at(key_end(&joined));
+        let rest = rest.trim_start_matches(is_blank);
+        let value = rest.strip_prefix(['=', ':']).unwrap_or(rest).trim_start_matches(is_blank);
+        Some(Entry { key: key.to_owned(), value: value.to_owned(), first_line, last_line })
+    })
+}
+
+fn key_end(line: &str) -> usize {
+    let mut is_escaped = false;
+    let end = line.find(|character| {
+        let ends = !is_escaped && matches!(character, '=' | ':' | ' ' | '\t' | '\u{c}');
+        is_escaped = !is_escaped && character == '\\';
+        ends
+    });
+    end.unwrap_or(line.len())
+}
+
+/// The text without escapes, and whether all could be read. One that cannot, and half a pair of surrogates alone, become U+FFFD.
+pub(crate) fn unescape(text: &str) -> (String, bool) {
+    // UTF-16, because two escapes may make one character.
+    let (mut units, mut is_whole, mut characters) = (Vec::with_capacity(text.len()), true, text.chars());
+    while let Some(character) = characters.next() {
+        let meant = match (character == '\\').then(|| characters.next()).flatten() {
+            Some('t') => '\t',
+            Some('n') => '\n',
+            Some('r') => '\r',
+            Some('f') => '\u{c}',
+            Some('u') => {
+                let digits: Vec<_> = characters.by_ref().take(4).filter_map(|digit| digit.to_digit(16)).collect();
+                let unit = (digits.len() == 4).then(|| digits.iter().fold(0, |unit, digit| unit << 4 | *digit as u16));
+                is_whole &= unit.is_some();
+                units.push(unit.unwrap_or(0xfffd));
+                continue;
+            }
+            other => other.unwrap_or(character),
         };
-        let backslashes = content.bytes().rev().take_while(|byte| *byte == b'\\').count();
-        if backslashes % 2 == 1 {
-            joined.push_str(&content[..content.len() - 1]);
-            open = Some((number, joined));
-        } else {
-            joined.push_str(content);
-            lines.push((number, joined));
-        }
+        units.extend_from_slice(meant.encode_utf16(&mut [0; 2]));
     }
-    lines.extend(open);
-    lines
-}
-
-fn is_blank(character: char) -> bool {
-    matches!(character, ' ' | '\t' | '\u{c}')
-}
-
-type Rest<'t> = Peekable<Chars<'t>>;
-
-fn read_key(chars: &mut Rest<'_>, line: usize) -> Result<String, MalformedEscape> {
-    let mut key = Units::default();
-    while let Some(character) = chars.next_if(|c| !is_blank(*c) && !matches!(c, '=' | ':')) {
-        key.push_or_unescape(character, chars, line)?;
-    }
-    Ok(key.into_text())
-}
-
-fn skip_separator(chars: &mut Rest<'_>) {
-    while chars.next_if(|c| is_blank(*c)).is_some() {}
-    if chars.next_if(|c| matches!(c, '=' | ':')).is_some() {
-        while chars.next_if(|c| is_blank(*c)).is_some() {}
-    }
-}
-
-fn read_value(chars: &mut Rest<'_>, line: usize) -> Result<String, MalformedEscape> {
-    let mut value = Units::default();
-    while let Some(character) = chars.next() {
-        value.push_or_unescape(character, chars, line)?;
-    }
-    Ok(value.into_text())
-}
-
-/// UTF-16, because two `\u` escapes may make one character.
-#[derive(Default)]
-struct Units(Vec<u16>);
-
-impl Units {
-    fn push(&mut self, character: char) {
-        self.0.extend_from_slice(character.encode_utf16(&mut [0; 2]));
-    }
-
-    fn push_or_unescape(&mut self, character: char, chars: &mut Rest<'_>, line: usize) -> Result<(), MalformedEscape> {
-        if character != '\\' {
-            self.push(character);
-            return Ok(());
-        }
-        match chars.next() {
-            Some('t') => self.push('\t'),
-            Some('n') => self.push('\n'),
-            Some('r') => self.push('\r'),
-            Some('f') => self.push('\u{c}'),
-            Some('u') => self.0.push(read_unit(chars).ok_or(MalformedEscape { line })?),
-            Some(other) => self.push(other),
-            None => {}
-        }
-        Ok(())
-    }
-
-    /// Half a pair of surrogates alone becomes U+FFFD.
-    fn into_text(self) -> String {
-        String::from_utf16_lossy(&self.0)
-    }
-}
-
-fn read_unit(chars: &mut Rest<'_>) -> Option<u16> {
-    let mut unit = 0_u32;
-    for _ in 0..4 {
-        unit = unit << 4 | chars.next()?.to_digit(16)?;
-    }
-    u16::try_from(unit).ok()
+    (String::from_utf16_lossy(&units), is_whole)
 }
 
 /// One `key=value` line per pair.
@@ -179,7 +147,7 @@ mod tests {
         check("a=b\r\nc:d\ne f", &[("a", "b"), ("c", "d"), ("e", "f")]);
         check("  a \t= : b ", &[("a", ": b ")]);
         check("key\nnone=\n=v", &[("key", ""), ("none", ""), ("", "v")]);
-        check("a=b,\\\n   c,\\\r\n   d\ne=\\\\\nf=g\\", &[("a", "b,c,"), ("d", ""), ("e", "\\"), ("f", "g")]);
+        check("a=b,\\\n   c,\\\r\n   d\ne=\\\\\nf=g\\", &[("a", "b,c,d"), ("e", "\\"), ("f", "g")]);
         check("a\\=\\:\\ b=c\\td\\u0041\\uD83D\\uDE00\\x", &[("a=: b", "c\tdA\u{1F600}x")]);
         check("größe=1 # no comment", &[("größe", "1 # no comment")]);
         assert_eq!(parse("a=b\nc=\\u12x4"), Err(MalformedEscape { line: 2 }));
