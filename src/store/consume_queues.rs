@@ -391,6 +391,13 @@ impl Queues {
         Ok(())
     }
 
+    /// Where the newest message of a queue lies.
+    pub(super) fn last_position(&self, queue: &Queue) -> Result<Option<PhysicalOffset>, Error> {
+        let range = queue.range();
+        let last = if range.min < range.max { self.read_one(queue, range.max.0 - 1)? } else { None };
+        Ok(last.filter(|unit| !unit.is_blank()).map(|unit| unit.physical))
+    }
+
     /// The number of the first unit that points at or behind `end`; none when the queue has no such unit.
     pub(super) fn first_behind(&self, queue: &Queue, end: PhysicalOffset) -> Result<Option<i64>, Error> {
         let range = queue.range();

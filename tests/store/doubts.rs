@@ -121,3 +121,28 @@ fn what_is_confirmed_may_end_within_a_record_that_is_read_back() {
         assert_eq!(world.view().queue_range("t", QueueId(0)).max.0, shown);
     }
 }
+
+/// Number 19 behind 16 looks like a 17 with a turned bit.
+#[test]
+fn a_copy_of_a_mended_log_keeps_the_numbers_behind_what_was_lost() {
+    let mut world = member(64);
+    world.open();
+    let places = [(); 5].map(|()| world.append_one("t", 0, 100).unwrap().physical[0].0.unsigned_abs());
+    world.settle();
+    let store = world.store();
+    store.commit(store.written());
+    world.settle();
+    world.stop();
+    let file = path(&format!("commitlog/{:020}", places[2] / SEGMENT * SEGMENT));
+    world.disk.open(&file, OpenMode::Existing).unwrap().zero(places[2] % SEGMENT, places[4] - places[2]).unwrap();
+    for is_copy in [false, true] {
+        if is_copy {
+            world.disk.remove(&path("lostMessages")).unwrap();
+        }
+        world.disk.remove_dir(&path("consumequeue")).unwrap();
+        world.open();
+        world.settle();
+        assert_eq!(world.view().queue_range("t", QueueId(0)).max.0, 20, "copy: {is_copy}");
+        world.stop();
+    }
+}

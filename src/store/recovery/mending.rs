@@ -76,10 +76,23 @@ impl Recovery<'_> {
     }
 
     /// A group's log that has lost no record has no gaps, but for a single message whose topic or queue is damaged.
-    fn is_turned_bit(&self, gap: &Gap) -> Result<bool, Error> {
+    fn is_turned_bit(&self, gap: &Gap, position: PhysicalOffset) -> Result<bool, Error> {
         let (differing, lost) = (gap.found.0 ^ gap.expected, self.shared.options.store.lost_messages());
         let may_be = self.committed.is_some() && differing.count_ones() == 1 && differing != 1;
-        Ok(may_be && !lost::any_from(self.disk, &lost, PhysicalOffset(0))?)
+        Ok(may_be && !lost::any_from(self.disk, &lost, PhysicalOffset(0))? && !self.has_filler(gap, position)?)
+    }
+
+    /// Whether bytes without a name stand between the last message of a queue and a position. Who has copied them from another member has no note of it.
+    fn has_filler(&self, gap: &Gap, position: PhysicalOffset) -> Result<bool, Error> {
+        let queues = &self.shared.queues;
+        let last = queues.get(&gap.topic, gap.queue).map(|queue| queues.last_position(&queue)).transpose()?.flatten();
+        let from = last.unwrap_or_default().max(PhysicalOffset(self.evidence.first));
+        let mut is_found = false;
+        walk(&self.shared, from, position, |record| {
+            is_found = damage::is_lost(record) && record.topic.is_empty();
+            if is_found { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        })?;
+        Ok(is_found)
     }
 
     /// Looks twice at a record whose number does not follow.
@@ -94,7 +107,7 @@ impl Recovery<'_> {
         let is_right = match next {
             Some(next) if next == found + 1 => true,
             Some(next) if next == gap.expected || next == gap.expected + 1 => false,
-            _ if self.is_turned_bit(gap)? => false,
+            _ if self.is_turned_bit(gap, position)? => false,
             // Nobody knows. Believing it must not cost the queue what it has.
             _ => found > gap.expected && found - gap.expected <= GAP_UNITS_MAX,
         };
