@@ -369,11 +369,13 @@ fn delete(
 ) -> Result<(), Error> {
     let all = shared.queues.all();
     let moved: Vec<_> = all.iter().filter(|queue| queue.needs_new_min(first)).collect();
-    moved.iter().try_for_each(|queue| shared.queues.advance_min(queue, first))?;
+    // A queue that cannot be read must not keep the disk full.
+    let advanced = moved.iter().map(|queue| shared.queues.advance_min(queue, first)).fold(Ok(()), Result::and);
     shared.queues.told.look_for_expired(&all);
-    // The reserve comes back with the space of these files.
-    shared.queues.told.save_expired(disk, &shared.queues, Some(&shared.options.store.reserve()));
-    let dir = &shared.options.store.commit_log;
+    let (store, dir) = (&shared.options.store, &shared.options.store.commit_log);
+    // The reserve comes back with the space of these files, if they are on its disk.
+    let is_one_disk = disk.device(dir).ok() == disk.device(&store.root).ok();
+    shared.queues.told.save_expired(disk, &shared.queues, is_one_disk.then(|| store.reserve()).as_deref());
     for base in segments {
         let path = shared.log.path_of(*base);
         disk.remove(&path).map_err(Error::io("delete", &path))?;
@@ -383,6 +385,7 @@ fn delete(
     }
     // If there was no room for them before, there is now.
     shared.queues.told.save_expired(disk, &shared.queues, None);
+    advanced?;
     moved.iter().try_for_each(|queue| shared.queues.delete_expired(disk, queue))?;
     shared.index.delete_before(disk, first)
 }
