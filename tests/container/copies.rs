@@ -152,13 +152,19 @@ fn copy(from: &Path, to: &Path) -> Outcome<()> {
 async fn a_slave_keeps_everything_when_its_master_is_empty_until_somebody_says_which_copy_counts() -> Outcome<()> {
     let pair = Pair::start().await?;
     pair.fill(0..20).await?;
+    commit(&pair.peer, &pair.master, "T", "g", 7).await?;
+    let offset = || offset_of(&pair.peer, &pair.slave, request::QUERY_CONSUMER_OFFSET, "T", "g");
+    until("the slave has the offset", || async { offset().await.is_ok_and(|offset| offset == Some(7)) }).await;
     pair.take().await?;
     fs::remove_dir_all(&pair.store)?;
     pair.bring().await?;
     pair.until_ready(503, "a_1 serving: stands apart").await;
     pair.until_ready(503, "broker 1 copies nothing of this master").await;
+    let (_, page) = pair.running.page("/readyz").await?;
+    assert_eq!(page.lines().filter(|line| line.contains("give-way")).count(), 2, "both name the way out: {page}");
     pair.peer.send(&pair.master, "other", "the new master goes on").await?;
     pair.until_has(&pair.slave, 20).await;
+    assert_eq!(offset().await?, Some(7));
 
     // The slave's copy counts.
     pair.take().await?;

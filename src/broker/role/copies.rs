@@ -94,7 +94,8 @@ impl Core {
         if greetings.apart.is_none() && greetings.times >= GREETINGS_MAX {
             greetings.apart = Some(format!(
                 "broker {slave} copies nothing of this master, whose log goes on to {own}: it has another log, or more of it. Its own log says \
-                 what is missing here, and how to settle which copy counts. If it is gone for good, restart this master"
+                 what is missing here. To settle which copy counts, touch give-way in the storePathRootDir of the other one and restart that \
+                 broker. If broker {slave} is gone for good, restart this master"
             ));
         }
         if greetings.counts {
