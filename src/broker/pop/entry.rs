@@ -181,9 +181,9 @@ impl Pops {
     pub fn set_congested(&mut self, connection: ConnectionId, is_congested: bool) {
         let Some(Tenure { congested, polls, .. }) = self.tenure.as_deref_mut() else { return };
         if is_congested {
-            congested.insert(connection, ());
-        } else if congested.remove(&connection).is_some() {
-            polls.pairs_with(&|poll| poll.connection == connection).iter().for_each(|pair| polls.wake(pair));
+            congested.entry(connection).or_default();
+        } else if let Some(passed_over) = congested.remove(&connection) {
+            passed_over.keys().for_each(|pair| polls.wake(pair));
         }
     }
 

@@ -164,7 +164,10 @@ impl Tenure {
             if !has_room && !is_overdue {
                 continue;
             }
-            if poll.kind == Kind::Pop && self.congested.contains_key(&poll.connection) {
+            if poll.kind == Kind::Pop
+                && let Some(passed_over) = self.congested.get_mut(&poll.connection)
+            {
+                passed_over.insert(read.pair.clone(), ());
                 over.extend(is_overdue.then_some(poll.to));
                 continue;
             }

@@ -152,12 +152,9 @@ impl Polls {
 
     /// The same of all groups.
     pub fn take_all(&mut self, wanted: &dyn Fn(&Poll) -> bool) -> Vec<Arc<Poll>> {
-        self.pairs_with(wanted).iter().flat_map(|pair| self.take(pair, wanted)).collect()
-    }
-
-    /// The groups and topics that have such a poll.
-    pub fn pairs_with(&self, wanted: &dyn Fn(&Poll) -> bool) -> Vec<TopicGroup> {
-        self.subscriptions.keys().filter(|pair| self.of(pair).any(|poll| wanted(poll))).cloned().collect()
+        let has_one = |pair: &&TopicGroup| self.of(pair).any(|poll| wanted(poll));
+        let pairs: Vec<_> = self.subscriptions.keys().filter(has_one).cloned().collect();
+        pairs.iter().flat_map(|pair| self.take(pair, wanted)).collect()
     }
 
     /// Forgets groups that do not poll now.

@@ -8,6 +8,7 @@ use super::revival::Revival;
 use super::{Context, Found, Notice, Progress};
 use crate::broker::consumption::leases::Leases;
 use crate::broker::consumption::leases::commits::{self, Commits};
+use crate::broker::consumption::offsets::TopicGroup;
 use crate::ordered::OrderedMap;
 use crate::protocol::ids::{Millis, Moment};
 use crate::remoting::ConnectionId;
@@ -31,8 +32,8 @@ pub(super) struct Tenure {
     pub is_stopping: bool,
     pub leases: Leases,
     pub polls: Polls,
-    /// Peers that do not take their answers now.
-    pub congested: OrderedMap<ConnectionId, ()>,
+    /// Peers that do not take their answers now, each with the groups and topics whose messages it was passed over for.
+    pub congested: OrderedMap<ConnectionId, OrderedMap<TopicGroup, ()>>,
     pub log: ReviveLog,
     pub journal: Journal,
     pub commits: Commits,
