@@ -10,6 +10,9 @@ use super::Error;
 /// What a connection may hold whatever the others do.
 const GUARANTEED: usize = 64 * 1024;
 
+/// Small responses of a connection's streams that wait on no account: a transaction's check gets past large messages.
+const SMALL_MAX: usize = 32;
+
 /// The bytes of all connections.
 pub(super) struct Budget {
     key: &'static str,
@@ -21,6 +24,7 @@ pub(super) struct Budget {
 pub(super) struct Account {
     budget: Arc<Budget>,
     held: AtomicUsize,
+    small: AtomicUsize,
 }
 
 /// Those of one request or response, until it is dropped.
@@ -35,7 +39,7 @@ impl Budget {
     }
 
     pub(super) fn account(self: &Arc<Self>) -> Arc<Account> {
-        Arc::new(Account { budget: Arc::clone(self), held: AtomicUsize::new(0) })
+        Arc::new(Account { budget: Arc::clone(self), held: AtomicUsize::new(0), small: AtomicUsize::new(0) })
     }
 
     pub(super) fn held(&self) -> usize {
@@ -55,6 +59,14 @@ impl Account {
         Ok(charge.attach(content))
     }
 
+    /// The same, but for the first [`SMALL_MAX`].
+    pub(super) fn hold_small(self: &Arc<Self>, content: Vec<u8>) -> Result<Bytes, Error> {
+        match self.small.fetch_update(Relaxed, Relaxed, |small| (small < SMALL_MAX).then_some(small + 1)) {
+            Ok(_) => Ok(Bytes::from_owner(Small { content, account: Arc::clone(self) })),
+            Err(_) => self.hold(content),
+        }
+    }
+
     pub(super) fn held(&self) -> usize {
         self.held.load(Relaxed)
     }
@@ -62,7 +74,7 @@ impl Account {
 
 impl Charge {
     pub(super) fn grow(&mut self, bytes: usize) -> Result<(), Error> {
-        let Account { budget, held } = &*self.account;
+        let Account { budget, held, .. } = &*self.account;
         let (own, all) = (held.load(Relaxed) + bytes, budget.held());
         // A message above the limit passes when it is alone, or it would block its queue for ever.
         if all > 0 && own > GUARANTEED.max(budget.limit.saturating_sub(all)) {
@@ -103,6 +115,23 @@ impl AsRef<[u8]> for Charged {
     }
 }
 
+struct Small {
+    content: Vec<u8>,
+    account: Arc<Account>,
+}
+
+impl AsRef<[u8]> for Small {
+    fn as_ref(&self) -> &[u8] {
+        &self.content
+    }
+}
+
+impl Drop for Small {
+    fn drop(&mut self) {
+        self.account.small.fetch_sub(1, Relaxed);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -118,5 +147,15 @@ mod tests {
         assert_eq!(taken.each_ref().map(Vec::len), [8, 4, 2, 1, 1, 1]);
         drop(taken);
         assert_eq!(budget.held(), 0);
+    }
+
+    #[test]
+    fn some_small_responses_pass_a_full_account() {
+        let account = Budget::new("key", GUARANTEED).account();
+        let _large = account.hold(vec![0; GUARANTEED]).unwrap();
+        let mut small: Vec<_> = std::iter::from_fn(|| account.hold_small(vec![0]).ok()).take(2 * SMALL_MAX).collect();
+        assert_eq!(small.len(), SMALL_MAX);
+        small.pop();
+        assert!(account.hold_small(vec![0]).is_ok());
     }
 }

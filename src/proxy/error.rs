@@ -112,3 +112,16 @@ impl Error {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_a_broker_says_has_the_code_that_clients_know() {
+        for (code, expected) in [(1, 50001), (2, 42900), (3, 50100), (16, 40300), (17, 40402), (26, 40403)] {
+            let status = Error::Broker { code, remark: "the reason".to_owned() }.status();
+            assert!(status.code == expected && status.message.contains("the reason"), "{code}: {status:?}");
+        }
+    }
+}

@@ -194,7 +194,12 @@ impl Responses {
     }
 
     pub(super) async fn hold_and_write(&mut self, frame: Vec<u8>) -> Result<(), Failure> {
-        let frame = if frame.len() <= SMALL { frame.into() } else { self.peer.responses.hold(frame)? };
+        let frame = match (frame.len() <= SMALL, &self.stream) {
+            (true, None) => frame.into(),
+            // The number of calls does not bound what waits in streams.
+            (true, Some(_)) => self.peer.responses.hold_small(frame)?,
+            (false, _) => self.peer.responses.hold(frame)?,
+        };
         self.write(frame).await
     }
 

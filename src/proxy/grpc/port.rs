@@ -103,6 +103,8 @@ type Connection = h2::server::Connection<Masked, Bytes>;
 async fn handshake(shared: &Shared, stream: Stream) -> Option<Box<Connection>> {
     let handshake = h2::server::Builder::new()
         .max_concurrent_streams(shared.options.calls_per_connection)
+        // After a stall all of them may have been given up before one was looked at; by default 20 of those end the connection.
+        .max_pending_accept_reset_streams(shared.options.calls_per_connection as usize)
         .initial_window_size(WINDOW)
         .initial_connection_window_size(WINDOW)
         .max_header_list_size(HEADERS_MAX)

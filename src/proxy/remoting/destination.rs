@@ -106,3 +106,24 @@ pub(super) fn without_waiting(command: &Command) -> Option<Command> {
     at_once.ext.set_number("sysFlag", flags & !sys_flag::pull::SUSPEND);
     matches!(command.code, request::PULL_MESSAGE | request::LITE_PULL_MESSAGE).then_some(at_once)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_about_pops_and_timers_go_to_the_broker_that_they_name() {
+        use request::*;
+        let changes = [CHANGE_MESSAGE_INVISIBLETIME, RECALL_MESSAGE];
+        for code in changes.into_iter().chain([PEEK_MESSAGE, NOTIFICATION, POLLING_INFO]) {
+            let mut command = Command { code, ..Command::default() };
+            command.ext.set("topic", "T");
+            assert!(matches!(of(&command), Ok(Destination::OnlyBrokerOf(topic)) if topic == "T"), "{code}");
+            command.ext.set("bname", "b");
+            assert!(matches!(of(&command), Ok(Destination::Broker(name)) if name == "b"), "{code}");
+        }
+        let body = br#"{"acks":[],"brokerName":"b"}"#.to_vec().into();
+        let acks = Command { code: BATCH_ACK_MESSAGE, body, ..Command::default() };
+        assert!(matches!(of(&acks), Ok(Destination::Broker(name)) if name == "b"));
+    }
+}
