@@ -147,6 +147,7 @@ impl Election<'_> {
         let holder = self.group.master.filter(|master| master.id == id && master.life == Some(life) && !hand_over);
         // A registration of its former life may have come late, and its slaves would look for it there.
         if let (Some(_), Some(heard)) = (holder, self.watch.heard.get(&id))
+            && heard.life() == Some(life)
             && let Some(replica) = self.group.replicas.iter_mut().find(|replica| replica.id == id)
         {
             replica.address.clone_from(&heard.address);

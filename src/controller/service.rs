@@ -269,9 +269,16 @@ impl Shell {
 
 /// One after the other, so that the last change of a key stays.
 async fn keep_changes(share: Share, disk: Arc<dyn Disk>, mut waiting: Receiver<(Vec<config::Change>, ReplySlot)>) {
+    // Who repeats a command that was not kept changes nothing any more, and still wants it written.
+    let mut unwritten: Vec<config::Change> = Vec::new();
     while let Some((changes, reply)) = waiting.recv().await {
-        let disk = Arc::clone(&disk);
+        unwritten.retain(|old| changes.iter().all(|new| new.key != old.key));
+        unwritten.extend(changes);
+        let (disk, changes) = (Arc::clone(&disk), unwritten.clone());
         let kept = share.run(move || folder::keep_changes(&*disk, &changes)).await.map_err(io::Error::other).flatten();
+        if kept.is_ok() {
+            unwritten.clear();
+        }
         reply.answer(kept.map_or_else(|error| Error::NotKept(error.to_string()).answer(), |()| Command::default()));
     }
 }

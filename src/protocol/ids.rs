@@ -35,8 +35,13 @@ time!(Millis, Moment);
 impl From<Duration> for Moment {
     /// What the monotonic clock of `env` says.
     fn from(monotonic: Duration) -> Moment {
-        Moment(i64::try_from(monotonic.as_millis()).unwrap_or(i64::MAX))
+        Moment(millis(monotonic))
     }
+}
+
+/// A length of time as both clocks count it.
+pub(crate) fn millis(time: Duration) -> i64 {
+    i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }
 
 /// One time by both clocks.

@@ -186,8 +186,13 @@ async fn a_master_that_is_stopped_hands_over_with_topics_groups_offsets_and_what
     assert_eq!(lowered.ext.get("offset"), Some("0"), "an offset beyond its queue would pass new messages over");
     let group = peer.call(&address, command(request::GET_SUBSCRIPTIONGROUP_CONFIG, &[("group", "readers")])).await?;
     assert_eq!(serde_json::from_slice::<Value>(&group.body.to_bytes())?["retryMaxTimes"], 7);
+    // Whatever came twice would stand before one that is sent now.
+    for (topic, property) in later {
+        peer.pull_all(&address, topic, 1).await?;
+        peer.call(&address, send_command(topic, Some(property), "last".into())).await?;
+    }
     for (topic, _) in later {
-        assert_eq!(peer.pull_all(&address, topic, 1).await?[0], "later");
+        assert_eq!(peer.pull_all(&address, topic, 2).await?, ["later", "last"]);
     }
     send(&running, "after").await;
     all_have(&running, &["before", "after"]).await;

@@ -186,6 +186,10 @@ async fn a_changed_key_is_written_to_config_store_path() -> Outcome<()> {
     std::fs::create_dir(&conf)?;
     let refusal = update("scanNotActiveBrokerInterval=900").await.unwrap_err().to_string();
     assert!(refusal.contains("configStorePath cannot be written"), "{refusal}");
+
+    std::fs::remove_dir(&conf)?;
+    update("scanNotActiveBrokerInterval=900").await?;
+    assert_eq!(std::fs::read_to_string(&conf)?, "scanNotActiveBrokerInterval=900\n");
     handle.stop().await;
     Ok(())
 }

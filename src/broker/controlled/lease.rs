@@ -23,7 +23,9 @@ pub(super) struct Lease {
     /// Anybody may be elected, so promises are worth nothing.
     elects_unclean: bool,
     promises: OrderedMap<BrokerId, Moment>,
-    asked: Moment,
+    asked: Option<Moment>,
+    /// Slaves whose answer is under way.
+    open: OrderedMap<BrokerId, ()>,
 }
 
 impl Lease {
@@ -45,20 +47,31 @@ impl Lease {
 
     /// Whether every promise has run out, also one whose answer is still on its way.
     pub fn has_no_promises(&self, now: Moment) -> bool {
-        now >= relied(self.asked, PROMISE_MILLIS)
+        self.asked.is_none_or(|asked| now >= relied(asked, PROMISE_MILLIS))
     }
 
     pub fn next_question(&self) -> Moment {
-        self.until.plus(-ASK_BEFORE_MILLIS).max(self.asked.plus(ASK_EVERY_MILLIS))
+        let again = self.asked.map_or(Moment(0), |asked| asked.plus(ASK_EVERY_MILLIS));
+        self.until.plus(-ASK_BEFORE_MILLIS).max(again)
     }
 
     /// Whether promises are asked for now.
     pub fn asks(&mut self, now: Moment) -> bool {
         let is_due = now >= self.next_question();
         if is_due {
-            self.asked = now;
+            self.asked = Some(now);
         }
         is_due
+    }
+
+    /// Whether a question goes to this slave: not before the last one has ended, or a master that hears nothing would bind its successor again and again.
+    pub fn asks_slave(&mut self, slave: BrokerId) -> bool {
+        self.open.insert(slave, ()).is_none()
+    }
+
+    /// The question to this slave was answered, or has failed.
+    pub fn question_ended(&mut self, slave: BrokerId) {
+        self.open.remove(&slave);
     }
 }
 
@@ -76,6 +89,19 @@ mod tests {
         assert!(lease.asks(Moment(5_000)) && !lease.has_no_promises(Moment(5_899)));
         lease.promised(BrokerId(2), Moment(5_000));
         assert!(lease.has_no_promises(Moment(5_900)) && !lease.holds(Moment(5_900), [BrokerId(2)].into_iter()));
+    }
+
+    #[test]
+    fn who_has_never_asked_has_no_promises_however_young_its_process_is() {
+        assert!(Lease::default().has_no_promises(Moment(1)));
+    }
+
+    #[test]
+    fn a_slave_has_one_question_at_a_time() {
+        let (mut lease, [two, three]) = (Lease::default(), [2, 3].map(BrokerId));
+        assert_eq!([two, three, two].map(|slave| lease.asks_slave(slave)), [true, true, false]);
+        lease.question_ended(two);
+        assert_eq!([two, three].map(|slave| lease.asks_slave(slave)), [true, false]);
     }
 
     #[test]

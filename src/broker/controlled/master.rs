@@ -137,6 +137,9 @@ impl Master {
     fn ask_for_promises(&mut self, now: Moment, effects: &mut Vec<Effect>) {
         for slave in self.set.electable() {
             if let Some(address) = self.addresses.get(&slave) {
+                if !self.lease.asks_slave(slave) {
+                    continue;
+                }
                 let mut command = request(code::EXCHANGE_BROKER_HA_INFO);
                 ReplicaGreeting {
                     broker_id: self.me,
@@ -154,8 +157,10 @@ impl Master {
         }
     }
 
-    pub fn promise_answered(&mut self, slave: BrokerId, sent: Moment, answer: &Command) {
-        if ReplicaGreeting::decode(&answer.ext).is_ok_and(|greeting| greeting.promise && greeting.broker_id == slave) {
+    pub fn promise_answered(&mut self, slave: BrokerId, sent: Moment, answer: Option<&Command>) {
+        self.lease.question_ended(slave);
+        let greeting = answer.and_then(|answer| ReplicaGreeting::decode(&answer.ext).ok());
+        if greeting.is_some_and(|greeting| greeting.promise && greeting.broker_id == slave) {
             self.lease.promised(slave, sent);
         }
     }

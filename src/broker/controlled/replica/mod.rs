@@ -7,13 +7,13 @@ use super::lease::PROMISE_MILLIS;
 use super::master::{Master, Phase};
 use super::session::{Assignment, Heartbeat, News, Session};
 use super::sync_set::{Ends, Link, SyncSet};
-use super::{Effect, Question, millis, request};
+use super::{Effect, Question, request};
 use crate::config::{Broker, ControllerMode};
 use crate::protocol::codes::request as code;
 use crate::protocol::command::Command;
 use crate::protocol::headers::broker_admin::ExchangeHaInfo;
 use crate::protocol::headers::lease::{ReplicaGreeting, ReplicaReport};
-use crate::protocol::ids::{Moment, Now, PhysicalOffset};
+use crate::protocol::ids::{Moment, Now, PhysicalOffset, millis};
 use crate::protocol::raft::{LogEnd, Term};
 
 /// A slave without a link asks its master again after this long: while that is being promoted, and otherwise.
@@ -258,8 +258,8 @@ impl Replica {
             (Question::Alter(_), Stage::Master(master), answer) => {
                 master.alter_answered(self.now, answer, self.session.is_java());
             }
-            (Question::Promise(_, slave, sent), Stage::Master(master), Some(answer)) => {
-                master.promise_answered(slave, sent, &answer);
+            (Question::Promise(_, slave, sent), Stage::Master(master), answer) => {
+                master.promise_answered(slave, sent, answer.as_ref());
             }
             (Question::Master(_), Stage::Slave(slave), answer) => {
                 let source = answer.as_ref().and_then(|answer| source_in(answer, term));
