@@ -8,6 +8,7 @@ const BROKER: &str = r#"
 [namesrv]
 listenPort = 9976
 [container]
+bindAddress = "127.0.0.1"
 listenPort = 9811
 [[broker]]
 brokerName = "broker-a"

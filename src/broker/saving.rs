@@ -1,10 +1,9 @@
 //! The tables of all parts go to their files when that is due: topics and groups at once, offsets at their intervals.
 
 use super::action::{Action, ConfigFile};
-use super::answers::persist::millis;
 use super::catalogue::table::Table as _;
 use super::core::Core;
-use crate::protocol::ids::Moment;
+use crate::protocol::ids::{Moment, millis};
 
 impl Core {
     /// Starts the writes that are due.

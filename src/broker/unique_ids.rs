@@ -1,9 +1,9 @@
 //! Unique keys for messages whose producer gave none (Java: `MessageClientIDSetter`).
 
-use std::fmt::Write;
 use std::net::IpAddr;
 
 use crate::protocol::ids::Millis;
+use crate::protocol::message_id::push_hex;
 
 /// About a month: Java counts milliseconds from the start of the month, so that the number fits in 32 bits.
 const MONTH_MILLIS: i64 = 31 * 24 * 3_600_000;
@@ -21,10 +21,10 @@ impl UniqueIds {
     pub fn new(ip: IpAddr, seed: u64) -> UniqueIds {
         let mut prefix = String::with_capacity(44);
         match ip {
-            IpAddr::V4(ip) => push_hex(&mut prefix, &ip.octets()),
-            IpAddr::V6(ip) => push_hex(&mut prefix, &ip.octets()),
+            IpAddr::V4(ip) => push_hex(&ip.octets(), &mut prefix),
+            IpAddr::V6(ip) => push_hex(&ip.octets(), &mut prefix),
         }
-        push_hex(&mut prefix, &seed.to_be_bytes()[..6]);
+        push_hex(&seed.to_be_bytes()[..6], &mut prefix);
         UniqueIds { prefix, counter: 0 }
     }
 
@@ -33,16 +33,9 @@ impl UniqueIds {
         let since = u32::try_from(now.0.rem_euclid(MONTH_MILLIS)).unwrap_or(0);
         self.counter = self.counter.wrapping_add(1);
         let mut key = self.prefix.clone();
-        push_hex(&mut key, &since.to_be_bytes());
-        push_hex(&mut key, &self.counter.to_be_bytes());
+        push_hex(&since.to_be_bytes(), &mut key);
+        push_hex(&self.counter.to_be_bytes(), &mut key);
         key
-    }
-}
-
-fn push_hex(text: &mut String, bytes: &[u8]) {
-    for byte in bytes {
-        let wrote = write!(text, "{byte:02X}");
-        debug_assert!(wrote.is_ok(), "writing into a String does not fail");
     }
 }
 

@@ -26,6 +26,7 @@ use tokio::task::JoinError;
 use crate::broker::{Exit, Links, Members, Presence, RaftStatus, Started, Upstream};
 use crate::config;
 use crate::dispatch;
+use crate::env::sleep_if;
 use crate::env::{Env, Panicked, TaskKind, Tasks};
 use crate::remoting::{self, BACKLOG};
 use crate::store::Progress;
@@ -235,7 +236,7 @@ impl Living {
                 self.state.send_replace(State::Stopped);
                 false
             }
-            () = sleep(restart_in) => true,
+            () = sleep_if(restart_in) => true,
         }
     }
 
@@ -541,14 +542,6 @@ impl Living {
 
     fn now(&self) -> Duration {
         self.shared.env.clock.monotonic()
-    }
-}
-
-/// Never ends without a time to wait for.
-async fn sleep(pause: Option<Duration>) {
-    match pause {
-        Some(pause) => tokio::time::sleep(pause).await,
-        None => std::future::pending().await,
     }
 }
 

@@ -1,7 +1,5 @@
 //! A whole Controller without sockets, disk or clock, and the order of its turn.
 
-use std::time::Duration;
-
 use super::election::Circumstances;
 use super::error::{Error, OpenError};
 use super::groups::Group;
@@ -16,7 +14,7 @@ use crate::protocol::codes::{own, request};
 use crate::protocol::command::Command;
 use crate::protocol::headers::controller::{ControllerMetadata, ReplicaInfoRequest};
 use crate::protocol::headers::lease::ReplicaReport;
-use crate::protocol::ids::{Moment, PhysicalOffset};
+use crate::protocol::ids::{Moment, PhysicalOffset, millis};
 use crate::protocol::raft::{MemberId, Term};
 use crate::protocol::requests::Port;
 use crate::raft::Event;
@@ -465,8 +463,4 @@ fn probe<R>(probes: &mut u64, address: &str, outputs: &mut Vec<Output<R>>) -> Co
 /// Read as its handler reads it.
 fn broker_name(command: &Command) -> &str {
     ReplicaInfoRequest::decode(&command.ext).map_or("", |header| header.broker_name)
-}
-
-fn millis(time: Duration) -> i64 {
-    i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }

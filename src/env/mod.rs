@@ -31,6 +31,7 @@ mod usage;
 
 pub use acceptor::{Acceptor, Arrival, Missed, Place, Places, WhenFull, listen};
 pub use calendar::{local_day, local_hour, local_timestamp};
+pub(crate) use clock::sleep_if;
 pub use clock::{Clock, SystemClock};
 pub use disk::{DeviceId, Disk, DiskSpace, Entry, File, LockGuard, OpenMode, Volume};
 pub use entropy::{Entropy, SystemEntropy};

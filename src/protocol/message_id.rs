@@ -31,7 +31,8 @@ pub fn encode_into(store_host: SocketAddr, offset: PhysicalOffset, out: &mut Str
     }
 }
 
-fn push_hex(bytes: &[u8], out: &mut String) {
+/// Of 16 bytes at most.
+pub(crate) fn push_hex(bytes: &[u8], out: &mut String) {
     const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
     let mut digits = [0; 32];
     for (pair, byte) in digits.chunks_exact_mut(2).zip(bytes) {

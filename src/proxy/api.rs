@@ -47,7 +47,7 @@ impl Duration {
 
 impl From<std::time::Duration> for Duration {
     fn from(time: std::time::Duration) -> Duration {
-        Duration::of_millis(super::millis(time))
+        Duration::of_millis(crate::protocol::ids::millis(time))
     }
 }
 

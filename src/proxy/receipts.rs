@@ -5,12 +5,12 @@ use std::fmt;
 use super::api::Code;
 use super::brokers::command;
 use super::error::require;
-use super::{Error, Shared, millis};
+use super::{Error, Shared};
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::protocol::headers::pop::{AckRequest, ChangeInvisibleRequest, ChangeInvisibleResponse, ExactHandle};
 use crate::protocol::headers::send::SendBackRequest;
-use crate::protocol::ids::{Millis, PhysicalOffset, QueueOffset};
+use crate::protocol::ids::{Millis, PhysicalOffset, QueueOffset, millis};
 use crate::protocol::pop::Handle;
 
 /// The tenth field of a receipt whose time a Proxy extends.

@@ -10,9 +10,8 @@
 //! and with the time the device takes (group commit).
 
 use super::durable::NOTED_BYTES;
-use super::options::millis;
 use crate::config::{Flush as Policy, FlushDiskType};
-use crate::protocol::ids::{Moment, PhysicalOffset};
+use crate::protocol::ids::{Moment, PhysicalOffset, millis};
 
 /// Java counts dirty bytes in pages.
 const PAGE_BYTES: i64 = 4096;

@@ -1,7 +1,5 @@
 //! What the store must be told.
 
-use std::time::Duration;
-
 use super::owner::Owner;
 use crate::config::{DelayLevels, STORE_FILES, StoreOptions, Timers};
 
@@ -68,9 +66,4 @@ impl Options {
     pub(super) fn segment_bytes(&self) -> i64 {
         i64::try_from(self.store.commit_log_file_bytes).unwrap_or(i64::MAX)
     }
-}
-
-/// A configured duration as the store counts time.
-pub(super) fn millis(duration: Duration) -> i64 {
-    i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
 }

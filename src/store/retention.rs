@@ -3,11 +3,10 @@
 use chrono::{Local, TimeZone, Timelike};
 
 use super::layout;
-use super::options::millis;
 use crate::config::Retention;
 use crate::env::{DiskSpace, Entry};
 use crate::ordered::Sorting;
-use crate::protocol::ids::{Millis, Now};
+use crate::protocol::ids::{Millis, Now, millis};
 
 /// A log file as retention sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

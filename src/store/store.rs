@@ -14,7 +14,6 @@ use super::flush::Flush;
 use super::follow::{Follow, News, Stuck};
 use super::job::{Done, Job, JobDone, Stop, Work, WriteTails};
 use super::message::{Append, Appended, Entry};
-use super::options::millis;
 use super::recovery::Outcome;
 use super::role::Role;
 use super::shared::Shared;
@@ -23,7 +22,7 @@ use super::upkeep::{TAIL_UNITS_MAX, Upkeep};
 use super::view::View;
 use crate::config::StoreOptions;
 use crate::env::{DeviceId, Disk, LockGuard};
-use crate::protocol::ids::{Millis, Moment, Now, PhysicalOffset};
+use crate::protocol::ids::{Millis, Moment, Now, PhysicalOffset, millis};
 
 /// Something the broker must know.
 #[derive(Debug)]

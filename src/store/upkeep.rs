@@ -19,12 +19,11 @@ use super::index;
 use super::job::{Settle, Survey, TailsWritten, Work, WriteTails};
 use super::needed::{Needed, Pressure};
 use super::open_files::FileId;
-use super::options::millis;
 use super::retention;
 use super::shared::{Shared, index_file_name};
 use super::store::{Event, Store};
 use crate::ordered::{OrderedMap, Sorting};
-use crate::protocol::ids::{Millis, Moment, Now, PhysicalOffset};
+use crate::protocol::ids::{Millis, Moment, Now, PhysicalOffset, millis};
 
 /// Units in memory before dispatch waits for them to be written: 24 bytes each. From half of that on all tails are written,
 /// long or not; forty thousand busy queues then have fifty units each.

@@ -6,7 +6,7 @@
 use crate::config::Broker;
 use crate::ordered::OrderedMap;
 use crate::protocol::command::Command;
-use crate::protocol::ids::Moment;
+use crate::protocol::ids::{Moment, millis};
 
 use crate::broker::action::{Action, ConfigFile, RequestId};
 use crate::broker::error::Error;
@@ -114,9 +114,4 @@ impl Persistence {
         writing.waiting = std::mem::take(&mut writing.next);
         true
     }
-}
-
-/// Of a setting.
-pub(in crate::broker) fn millis(duration: std::time::Duration) -> i64 {
-    i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
 }

@@ -91,7 +91,3 @@ enum Effect {
 fn request(code: i32) -> Command {
     Command { code, ..Command::default() }
 }
-
-fn millis(duration: std::time::Duration) -> i64 {
-    i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
-}

@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use super::files::{Identity, ReplicaFile};
-use super::{Effect, Ids, Question, millis, request};
+use super::{Effect, Ids, Question, request};
 use crate::config::{Broker, ControllerMode};
 use crate::protocol::body::controller::SyncStateSet;
 use crate::protocol::codes::{request as code, response};
@@ -20,7 +20,7 @@ use crate::protocol::headers::controller::{
 };
 use crate::protocol::headers::lease::{AlterFence, LeaseResponse, ReplicaReport};
 use crate::protocol::headers::namesrv::BrokerHeartbeatRequest;
-use crate::protocol::ids::{BrokerId, BrokerIdentity, Moment, Now, PhysicalOffset};
+use crate::protocol::ids::{BrokerId, BrokerIdentity, Moment, Now, PhysicalOffset, millis};
 use crate::protocol::raft::{LogEnd, Term};
 use crate::protocol::{json, properties_text};
 

@@ -11,6 +11,7 @@ use super::stream::{self, Carrier};
 use super::{Counters, GroupMember, Member};
 use crate::config::Peer;
 use crate::env::mailbox::{self, Receiver, Sender};
+use crate::env::sleep_if;
 use crate::env::{Env, Stream, TaskKind};
 use crate::ordered::OrderedMap;
 use crate::protocol::raft::{Envelope, Frame, Greeting, Roster};
@@ -91,7 +92,7 @@ impl Owner {
                         self.post(envelope);
                     }
                 }
-                () = sleep(due) => {}
+                () = sleep_if(due) => {}
             }
             let due = self.plan.due(self.now());
             self.carry_out(due);
@@ -233,13 +234,5 @@ impl Owner {
 
     fn now(&self) -> Duration {
         self.env.clock.monotonic()
-    }
-}
-
-/// Never ends without a time to wait for.
-async fn sleep(wait: Option<Duration>) {
-    match wait {
-        Some(wait) => tokio::time::sleep(wait).await,
-        None => std::future::pending().await,
     }
 }

@@ -11,6 +11,7 @@ use super::plan::{Call, Clocks, Note, Outcome, Plan, What};
 use super::{NameServerStatus, Registration, Second};
 use crate::broker::{Members, Upstream};
 use crate::env::mailbox::{self, Receiver, Sender, oneshot};
+use crate::env::sleep_if;
 use crate::env::{Clock, Env, TaskKind, Tasks};
 use crate::ordered::{OrderedMap, Sorting};
 use crate::protocol::ids::{BrokerIdentity, Millis};
@@ -239,7 +240,7 @@ impl Shell {
                     Some(event) => self.handle(event),
                     None => return,
                 },
-                () = sleep(wake) => {}
+                () = sleep_if(wake) => {}
             }
             for call in self.plan.due(now(&*self.clock)) {
                 self.call(call);
@@ -375,14 +376,6 @@ fn publish<T: PartialEq + Clone>(to: &watch::Sender<T>, new: &T) {
         }
         changed
     });
-}
-
-/// Never ends without a time to wait for.
-async fn sleep(wait: Option<Duration>) {
-    match wait {
-        Some(wait) => tokio::time::sleep(wait).await,
-        None => std::future::pending().await,
-    }
 }
 
 fn now(clock: &dyn Clock) -> Clocks {

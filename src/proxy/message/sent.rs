@@ -4,12 +4,12 @@ use bytes::Bytes;
 
 use super::{is_reserved, type_of};
 use crate::config::{DelayLevels, Proxy as Options};
-use crate::protocol::ids::Millis;
+use crate::protocol::ids::{Millis, millis};
 use crate::protocol::properties::{self, key};
 use crate::protocol::sys_flag;
+use crate::proxy::Error;
 use crate::proxy::api::{Code, Encoding, Message, MessageType, SystemProperties, Timestamp};
 use crate::proxy::error::require;
-use crate::proxy::{Error, millis};
 
 /// A message that has passed all checks that need no broker.
 pub(in crate::proxy) struct Sent<'a> {

@@ -29,7 +29,8 @@ use std::time::Duration;
 
 use super::api::{self, Code, Resource, Status};
 use super::error::require;
-use super::{Error, Shared, millis};
+use super::{Error, Shared};
+use crate::protocol::ids::millis;
 use crate::protocol::topic_name::{self, SYSTEM_GROUP_PREFIX};
 
 /// Messages of one send, and receipts of one ack.

@@ -15,7 +15,7 @@ use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::protocol::headers::lite::PopLiteRequest;
 use crate::protocol::headers::pop::{LeaseTime, PopRequest, init_mode};
-use crate::protocol::ids::QueueId;
+use crate::protocol::ids::{QueueId, millis};
 use crate::protocol::pop::BATCH_MAX;
 use crate::protocol::properties::key;
 use crate::protocol::record::RecordView;
@@ -28,7 +28,7 @@ use crate::proxy::grpc::{Call, Caller, Failure, Responses, frames};
 use crate::proxy::receipts::{Change, Delivery, Receipt};
 use crate::proxy::routes::{AGE, Master};
 use crate::proxy::session::{Presence, Session};
-use crate::proxy::{Error, Shared, message, millis};
+use crate::proxy::{Error, Shared, message};
 
 /// A poll ends so long before its client gives up.
 const DEADLINE_MARGIN: Duration = Duration::from_millis(500);

@@ -6,9 +6,10 @@ use std::time::Duration;
 use super::Session;
 use super::leases::Lease;
 use crate::env::TaskKind;
+use crate::protocol::ids::millis;
 use crate::proxy::api::Code;
 use crate::proxy::receipts::Change;
-use crate::proxy::{Error, Shared, catalogue, locked, millis};
+use crate::proxy::{Error, Shared, catalogue, locked};
 
 /// How often sessions are looked at, unless leases are shorter than four times that.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

@@ -14,13 +14,12 @@ use super::torn::OPENS_BATCH;
 use super::unit::{Place, Unit};
 use crate::config::Timers;
 use crate::env::Disk;
-use crate::protocol::ids::{Millis, Moment, Now, PhysicalOffset, QueueId, QueueOffset};
+use crate::protocol::ids::{Millis, Moment, Now, PhysicalOffset, QueueId, QueueOffset, millis};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::timer;
 use crate::protocol::topic_name::{TIMER_PROGRESS, WHEEL_TIMER};
 use crate::store::error::{Error, ReadError};
 use crate::store::job::sync_log;
-use crate::store::options::millis;
 use crate::store::{Patience, Range, Run, RunEntry, RunLimit, View};
 
 /// What one read of the timer topic takes, and the reads of one step.
@@ -371,7 +370,9 @@ impl Wheel {
     pub(super) fn delivered_until(&self) -> Millis {
         let Some(horizon) = self.horizon else { return Millis(0) };
         let waiting = slots::next_waiting(&self.slots, Tick::ALL.start, &self.done).map(|(tick, _)| tick.slot());
-        waiting.into_iter().chain(self.goal.map(|_| horizon)).min().unwrap_or(Millis(i64::MAX))
+        // What a slave has left to its master counts as done here, but has not come.
+        let left = Some(&self.checkpoint.remarks.left).filter(|left| !left.is_empty()).map(|left| left.start);
+        waiting.into_iter().chain(left).chain(self.goal.map(|_| horizon)).min().unwrap_or(Millis(i64::MAX))
     }
 
     /// Where the record of the oldest timer lies.
