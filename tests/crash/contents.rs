@@ -207,5 +207,6 @@ async fn what_clients_put_into_messages_comes_back_as_it_was() -> Outcome<()> {
     for (brokers, topic, sent, records) in &kept {
         assert_eq!(&until_there(&peer, brokers, topic, sent).await, records, "after a kill");
     }
+    assert_eq!(&until_there(&peer, &addresses[1..2], topic, sent).await, records, "the slave after a kill");
     running.stop()
 }

@@ -33,6 +33,7 @@ mod grpc;
 mod java_namesrv;
 mod lite_topics;
 mod order;
+mod pending;
 mod pop;
 mod prometheus;
 mod proxy_remoting;

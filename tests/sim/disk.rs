@@ -12,11 +12,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use mqcontainer::env::{DeviceId, Disk, DiskSpace, Entry, File, LockGuard, OpenMode, Volume};
+use mqcontainer::protocol::record::RecordHead;
 
 const SECTOR: usize = 512;
 
@@ -230,6 +231,21 @@ impl SimDisk {
     /// Syncs so far.
     pub fn syncs(&self) -> u64 {
         self.lock_state().syncs
+    }
+
+    /// The records of the log in a folder: file, where that begins, and where in it each is.
+    pub fn records(&self, log: &Path) -> Vec<(PathBuf, usize, Range<usize>)> {
+        let mut records = Vec::new();
+        for file in self.paths().into_iter().filter(|path| path.starts_with(log)) {
+            let base = file.file_name().and_then(|name| name.to_str()?.parse::<usize>().ok());
+            let (Some(base), Some(content)) = (base, self.content(&file)) else { continue };
+            let mut at = 0;
+            while let Some(Ok(head)) = content.get(at..).map(RecordHead::parse) {
+                records.push((file.clone(), base, at..at + head.total_size));
+                at += head.total_size;
+            }
+        }
+        records
     }
 
     /// Flips one bit, durably.

@@ -1,12 +1,11 @@
 //! Disks that turn a bit of a log while its member is down, and people who delete what is derived from a log.
 
 use std::ops::Range;
-use std::path::PathBuf;
 
 use bytes::Bytes;
 use mqcontainer::env::Disk as _;
 use mqcontainer::protocol::ids::PhysicalOffset;
-use mqcontainer::protocol::record::{BodyCrc, RecordHead, RecordView};
+use mqcontainer::protocol::record::{BodyCrc, RecordView};
 use mqcontainer::store::Patience;
 
 use super::World;
@@ -106,7 +105,7 @@ impl World {
             return;
         }
         self.crash(member, Crash::Process);
-        let records = self.records(member);
+        let records = self.nodes[member].disk.records(&self.nodes[member].config.store.commit_log);
         if records.is_empty() {
             return;
         }
@@ -134,22 +133,6 @@ impl World {
         if self.chance.percent(50) {
             self.lose_derived(member);
         }
-    }
-
-    /// The records of a log: file, where that begins, and where in it each is.
-    fn records(&self, member: usize) -> Vec<(PathBuf, usize, Range<usize>)> {
-        let node = &self.nodes[member];
-        let mut records = Vec::new();
-        for file in node.disk.paths().into_iter().filter(|path| path.starts_with(&node.config.store.commit_log)) {
-            let base = file.file_name().and_then(|name| name.to_str()?.parse::<usize>().ok());
-            let (Some(base), Some(content)) = (base, node.disk.content(&file)) else { continue };
-            let mut at = 0;
-            while let Ok(head) = RecordHead::parse(&content[at..]) {
-                records.push((file.clone(), base, at..at + head.total_size));
-                at += head.total_size;
-            }
-        }
-        records
     }
 
     /// Somebody deletes queues, index or checkpoint of a member that is down.

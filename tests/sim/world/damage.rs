@@ -81,21 +81,19 @@ impl World {
             return;
         }
         let store = self.members[member].config.store.clone();
-        let first = store.commit_log.join(format!("{:020}", 0));
-        let records = records(&disk.content(&first).unwrap_or_default());
+        let records = disk.records(&store.commit_log);
         // The newest ones may be torn; and a log of few records has no middle.
         let Some(old) = records.len().checked_sub(10).filter(|old| *old > 0) else { return };
-        let hit = records[usize::try_from(self.damage.chance.below(old as u64)).unwrap()].clone();
-        let at = hit.start + self.damage.chance.below((hit.end - hit.start) as u64) as usize;
-        if QUEUE.contains(&(at - hit.start)) || NUMBER.contains(&(at - hit.start)) {
-            let queue = disk.content(&first).unwrap_or_default()[hit.clone()][QUEUE].try_into().unwrap();
-            self.damage.moved = Some(i32::from_be_bytes(queue));
+        let (path, base, hit) = records[usize::try_from(self.damage.chance.below(old as u64)).unwrap()].clone();
+        let (within, position) = (self.damage.chance.below(hit.len() as u64) as usize, (base + hit.start) as i64);
+        let record = &disk.content(&path).unwrap_or_default()[hit.clone()];
+        if QUEUE.contains(&within) || NUMBER.contains(&within) {
+            self.damage.moved = Some(i32::from_be_bytes(record[QUEUE].try_into().unwrap()));
         }
-        let record = &disk.content(&first).unwrap_or_default()[hit.clone()];
-        if QUEUE.contains(&(at - hit.start)) || topic(record).contains(&(at - hit.start)) {
-            self.load.numbers.forget(hit.start as i64);
+        if QUEUE.contains(&within) || topic(record).contains(&within) {
+            self.load.numbers.forget(position);
         }
-        disk.flip_bit(&first, at, self.damage.chance.below(8) as u8);
+        disk.flip_bit(&path, hit.start + within, self.damage.chance.below(8) as u8);
         let derived = [store.consume_queue(), store.index_dir(), store.checkpoint()];
         let gone = self.damage.chance.below(8);
         for file in disk.paths() {
@@ -104,19 +102,19 @@ impl World {
             }
         }
         if planted {
-            let file = disk.open(&first, OpenMode::Existing).unwrap();
+            let file = disk.open(&path, OpenMode::Existing).unwrap();
             file.zero(hit.start as u64, store.commit_log_file_bytes - hit.start as u64).unwrap();
             disk.paths()
                 .iter()
-                .filter(|file| file.starts_with(&store.commit_log) && **file != first)
+                .filter(|file| file.starts_with(&store.commit_log) && **file > path)
                 .for_each(|f| disk.lose(f));
         }
         self.tell(|| {
-            format!("a bit of {member} turns at {at}, in the record {hit:?}; {gone:03b} of what is derived is gone")
+            format!("a bit of {member} turns in byte {within} of the record at {position}; {gone:03b} of what is derived is gone")
         });
         self.coverage.turned_bits += 1;
-        self.damage.damaged.push(disk.content(&first).unwrap_or_default()[hit.clone()].to_vec());
-        self.damage.hit.push(hit.start as i64..hit.end as i64);
+        self.damage.damaged.push(disk.content(&path).unwrap_or_default()[hit.clone()].to_vec());
+        self.damage.hit.push(position..position + hit.len() as i64);
     }
 }
 
@@ -125,15 +123,4 @@ fn topic(record: &[u8]) -> Range<usize> {
     let Ok(view) = RecordView::parse(record, BodyCrc::Trust) else { return 0..0 };
     let end = record.len() - view.properties.len() - 2;
     end - view.topic.len()..end
-}
-
-/// The records of the first file.
-fn records(log: &[u8]) -> Vec<Range<usize>> {
-    let mut at = 0;
-    let next = || {
-        let head = RecordHead::parse(log.get(at..)?).ok()?;
-        at += head.total_size;
-        Some(at - head.total_size..at)
-    };
-    std::iter::from_fn(next).collect()
 }
