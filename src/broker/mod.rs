@@ -15,8 +15,14 @@
 //! catalogue/    topics, groups and their changes          clients/     who is connected, locks of queues
 //! consumption/  offsets, pulls that wait for messages     schedule/    what is delivered later
 //! answers/      who waits until a promise is safe         leadership/  who decides the role; logs of the others (role/, raft/, controlled/, replicas.rs)
-//! transactions/ half messages, until their producers decide   lite/        subscribers of lite topics, and what they hold
-//! pop/          joins the leases of consumption/ with topics and the log: polls, acks, messages that come again
+//! transactions/ half messages, until their producers decide
+//! ```
+//!
+//! Two folders join parts, as requests do:
+//!
+//! ```text
+//! pop/          the leases of consumption/ with topics and the log: polls, acks, messages that come again
+//! lite/         the same for lite topics, with their subscribers
 //! ```
 //!
 //! The actor drains its mailbox into one batch: many requests become one write, one sync, one round of replies. Pulls and

@@ -14,6 +14,7 @@ use crate::env::Stream;
 
 // RFC 9113.
 const PREFACE_BYTES: usize = 24;
+const CONTINUATION: u8 = 9;
 
 const NAME: &[u8] = b":authority";
 
@@ -24,6 +25,8 @@ pub struct Mask {
     /// Bytes until the next frame.
     left: usize,
     next: Next,
+    /// The last frame ended with padding, so `next` says nothing of a block that goes on.
+    was_padded: bool,
 }
 
 /// What the next byte of a block of headers is (RFC 7541, sections 5 and 6).
@@ -48,7 +51,7 @@ enum Text {
 
 impl Default for Mask {
     fn default() -> Mask {
-        Mask { head: [0; HEAD_BYTES], filled: 0, left: PREFACE_BYTES, next: Next::OfNoInterest }
+        Mask { head: [0; HEAD_BYTES], filled: 0, left: PREFACE_BYTES, next: Next::OfNoInterest, was_padded: false }
     }
 }
 
@@ -98,7 +101,12 @@ impl Mask {
             let before_fields =
                 u32::from(flags & PADDED != 0) + u32::from(PRIORITY_BYTES) * u32::from(flags & PRIORITY != 0);
             self.left = u32::from_be_bytes([0, high, middle, low]) as usize;
-            self.next = if kind == HEADERS { Text::OtherValue.with(before_fields) } else { Next::OfNoInterest };
+            self.next = match kind {
+                HEADERS => Text::OtherValue.with(before_fields),
+                CONTINUATION if !self.was_padded => self.next,
+                _ => Next::OfNoInterest,
+            };
+            self.was_padded = flags & PADDED != 0;
         }
     }
 }

@@ -47,6 +47,12 @@ fn connection(noise: &[u8], authority: &[&[u8]]) -> Vec<u8> {
     [vec![1; 24], frame(1, 4, noise), frame(0, 0, noise), frame(1, 0x24, &fields)].concat()
 }
 
+#[test]
+fn an_authority_may_go_on_in_a_further_frame() {
+    let block = |first: &[u8], rest: &[u8]| [vec![1; 24], frame(1, 0, first), frame(9, 4, rest)].concat();
+    assert_eq!(sifted([&block(b"\x41\x84ab", b"cd\x83")[..]]), block(b"\x41\x04xx", b"xx\x83"));
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(27), ..ProptestConfig::default() })]
 
