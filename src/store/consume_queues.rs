@@ -83,6 +83,7 @@ pub(super) struct Queues {
     pub(super) told: Told,
     /// Names in the table that are those of lite topics.
     pub(super) lite_count: AtomicUsize,
+    removals: AtomicU64,
 }
 
 impl Queues {
@@ -95,6 +96,7 @@ impl Queues {
             dir,
             file_units,
             serial,
+            removals: AtomicU64::new(0),
             table,
             dirty,
             long,
@@ -143,6 +145,7 @@ impl Queues {
         self.doomed.lock().unwrap_or_else(PoisonError::into_inner).insert(topic.to_owned());
         let removed = self.table.write().unwrap_or_else(PoisonError::into_inner).remove(topic);
         self.told.is_out_of_date();
+        self.removals.fetch_add(1, Ordering::Relaxed);
         self.lite_count.fetch_sub(usize::from(removed.is_some() && lite::split(topic).is_some()), Ordering::Relaxed);
         let below = if lite::split(topic).is_none() { self.lite(Some(topic)) } else { Vec::new() };
         removed
@@ -224,6 +227,11 @@ impl Queues {
     pub(super) fn units_in_memory(&self) -> usize {
         let dirty = self.dirty.lock().unwrap_or_else(PoisonError::into_inner);
         dirty.iter().map(|queue| queue.tail_len()).sum()
+    }
+
+    /// How many topics were removed since the store was opened.
+    pub(super) fn removals(&self) -> u64 {
+        self.removals.load(Ordering::Relaxed)
     }
 
     /// Numbers that the messages of all queues have counted here, added up.

@@ -69,7 +69,7 @@ pub(super) struct Upkeep {
     /// They could not be settled, for want of space.
     is_crammed: bool,
     /// The queues are settled once the log is durable up to here.
-    settle_at: Option<PhysicalOffset>,
+    settle_at: Option<Tally>,
     pub(super) unsynced_files: OrderedMap<(u64, i64), QueueFile>,
     unsynced_index: BTreeSet<u64>,
     /// Queues whose files hold units that are gone; these must be erased before the checkpoint passes the record that made
@@ -87,6 +87,15 @@ pub(super) struct Upkeep {
     pub(super) counting: bool,
     /// A log file that could not be made ahead: left to the append that needs it.
     pub(super) segment_failed: Option<i64>,
+}
+
+/// What all queues held when the log was dispatched up to a position.
+#[derive(Clone, Copy, Debug)]
+struct Tally {
+    position: PhysicalOffset,
+    messages: i64,
+    /// Topics that had been removed by then: after another one the sum is wrong.
+    removals: u64,
 }
 
 impl Upkeep {
@@ -213,7 +222,7 @@ impl Store {
         if std::mem::take(&mut self.upkeep.queues_to_clean) {
             return Some(Work::CleanQueues { first });
         }
-        let settle = self.upkeep.settle_at.is_some_and(|target| self.flush.flushed() >= target);
+        let settle = self.upkeep.settle_at.is_some_and(|target| self.flush.flushed() >= target.position);
         if settle || self.tails_due(now.steady) {
             self.upkeep.last_tails = now.steady;
             return Some(Work::WriteTails(self.tails(now, settle)));
@@ -252,9 +261,9 @@ impl Store {
     /// sync runs does not count, or a busy store would never come to it.
     pub(super) fn plan_settle(&mut self, now: Moment) {
         if self.upkeep.settle_at.is_none() && self.settle_due(now) {
-            self.upkeep.settle_at = Some(self.follow.dispatched());
+            self.upkeep.settle_at = Some(self.tally());
         }
-        if self.upkeep.settle_at.is_some_and(|target| self.flush.flushed() < target) {
+        if self.upkeep.settle_at.is_some_and(|target| self.flush.flushed() < target.position) {
             self.flush.want();
         }
     }
@@ -285,24 +294,31 @@ impl Store {
         let settle = settle.then(|| {
             self.upkeep.last_settle = now.steady;
             self.upkeep.settle_wanted = false;
-            self.upkeep.settle_at = None;
+            let planned = self.upkeep.settle_at.take();
             Settle {
                 // Copies: should the job fail, all of them are still to be synced.
                 queue_files: self.upkeep.unsynced_files.values().cloned().collect(),
                 index_files: self.upkeep.unsynced_index.iter().copied().collect(),
                 shortened: self.upkeep.shortening(),
-                checkpoint: self.checkpoint(),
+                checkpoint: self.checkpoint(planned),
             }
         });
         WriteTails { queues, index_name, settle }
     }
 
+    fn tally(&self) -> Tally {
+        let queues = &self.shared.queues;
+        Tally { position: self.follow.dispatched(), messages: queues.messages(), removals: queues.removals() }
+    }
+
     /// The checkpoint that holds once everything dispatched so far is durable.
-    fn checkpoint(&self) -> Checkpoint {
-        // With ASYNC_FLUSH messages are dispatched before they are durable; both positions are starts of records.
-        let position = self.follow.dispatched().min(self.flush.flushed());
-        let whole = position == self.follow.dispatched();
-        let messages = || self.shared.queues.messages();
+    fn checkpoint(&self, planned: Option<Tally>) -> Checkpoint {
+        // With ASYNC_FLUSH messages are dispatched before they are durable, so a busy store knows its sum only for where it had planned to settle.
+        // Without a sum recovery would not notice a queue whose files are gone. All these positions are starts of records.
+        let flushed = self.flush.flushed();
+        let holds = |tally: &Tally| tally.position <= flushed && tally.removals == self.shared.queues.removals();
+        let tally = if self.follow.dispatched() <= flushed { Some(self.tally()) } else { planned.filter(holds) };
+        let position = tally.map_or(flushed, |tally| tally.position);
         // Of a log that was a group's and is none's now the old word stays: it has not lost what it had then.
         let confirmed = match self.shared.options.commits {
             Some(_) => self.flush.committed().min(self.flush.flushed()).0,
@@ -313,7 +329,7 @@ impl Store {
             log_time: self.follow.newest_time(),
             queues_time: self.follow.newest_time(),
             queues_position: position,
-            ours: Some(Ours { messages: whole.then(messages) }),
+            ours: Some(Ours { messages: tally.map(|tally| tally.messages) }),
             ..self.upkeep.checkpoint
         }
     }

@@ -23,7 +23,8 @@ const KNOWN_FROM: [(Bug, u64); 3] = [(Bug::CountLinks, 140), (Bug::SkipCut, 591)
 /// link that was made anew without a pause for as long as the log refused what came. 3402, a file of the log that was made after retention had
 /// deleted it; 13613, a number that no file has a place for, believed because no other message of its queue was there. 36487, ends of queues
 /// that one slave had told, kept for the log of another; 41012, a failed sync of which only the job heard that makes the next file.
-const ONCE_FAILED: [(u64, Beginning); 14] = [
+/// 46394, files of queues that were gone behind a checkpoint without a sum.
+const ONCE_FAILED: [(u64, Beginning); 15] = [
     (3, Beginning::AtOnce),
     (28, Beginning::AtOnce),
     (176, Beginning::AtOnce),
@@ -38,6 +39,7 @@ const ONCE_FAILED: [(u64, Beginning); 14] = [
     (13_613, Beginning::Drawn),
     (36_487, Beginning::Drawn),
     (41_012, Beginning::Drawn),
+    (46_394, Beginning::Drawn),
 ];
 
 fn number(name: &str) -> Option<u64> {

@@ -198,8 +198,7 @@ fn after_a_power_failure_only_what_was_not_durable_is_read_again() {
     }
 }
 
-#[test]
-fn a_store_that_is_never_idle_moves_its_checkpoint() {
+fn never_idle() -> World {
     let mut world = World::new(13, FlushDiskType::Async);
     for _ in 0..600 {
         world.append_one("t", 0, 100).unwrap();
@@ -213,6 +212,22 @@ fn a_store_that_is_never_idle_moves_its_checkpoint() {
         world.follow();
         world.collect_jobs();
     }
+    world
+}
+
+#[test]
+fn a_store_that_was_never_idle_notices_that_the_files_of_a_queue_are_gone() {
+    let mut world = never_idle();
+    world.crash(Crash::Process);
+    world.disk.remove_dir(&path("consumequeue/t/0")).unwrap();
+    world.open();
+    world.accept_end();
+    world.check();
+}
+
+#[test]
+fn a_store_that_is_never_idle_moves_its_checkpoint() {
+    let mut world = never_idle();
     let checkpoint = world.disk.content(&path("checkpoint")).expect("a checkpoint was written");
     assert!(long(&checkpoint, 40) > world.model.last().unwrap().end / 2);
     world.crash(Crash::Process);

@@ -18,7 +18,7 @@ pub struct Damage {
     hit: Vec<Range<i64>>,
     /// What they are now.
     damaged: Vec<Vec<u8>>,
-    /// The queue of a message whose queue or number was hit: of these there is no checksum.
+    /// The queue of a message whose topic, queue or number was hit: of these there is no checksum.
     moved: Option<i32>,
 }
 
@@ -87,7 +87,7 @@ impl World {
         let (path, base, hit) = records[usize::try_from(self.damage.chance.below(old as u64)).unwrap()].clone();
         let (within, position) = (self.damage.chance.below(hit.len() as u64) as usize, (base + hit.start) as i64);
         let record = &disk.content(&path).unwrap_or_default()[hit.clone()];
-        if QUEUE.contains(&within) || NUMBER.contains(&within) {
+        if QUEUE.contains(&within) || NUMBER.contains(&within) || topic(record).contains(&within) {
             self.damage.moved = Some(i32::from_be_bytes(record[QUEUE].try_into().unwrap()));
         }
         if QUEUE.contains(&within) || topic(record).contains(&within) {
