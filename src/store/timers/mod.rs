@@ -13,7 +13,7 @@
 //! The files are Java's, and Java goes on with them. Those that Java has written to are made anew from the log. All work is done by one job at a time,
 //! in bounded steps; memory and the time of a start (snapshot.rs) grow with the slots that are in use, not with the timers.
 //!
-//! Invariants: no timer is handed out before its time, nor before all that was confirmed by then is indexed, since that may recall it; progress
+//! Invariants: no timer is handed out before its time, nor before all that was taken by then is indexed, since that may recall it; progress
 //! stands behind the messages that it speaks of; the checkpoint speaks only of a log that is durable; a store without timers has no wheel.
 
 mod checkpoint;

@@ -84,7 +84,7 @@ impl Step {
         if let Some(heard) = self.heard.take() {
             wheel.hear(heard);
         }
-        let has_more = wheel.advance(self.now.wall)?;
+        let has_more = wheel.advance(self.now.wall, self.delivery == Some(Delivery::Append))?;
         if self.delivery == Some(Delivery::Append) && wheel.takes_back(disk)? {
             self.heard = self.wheel.take().map(|wheel| Heard { escaped: wheel.escaped, ..Heard::default() });
             return self.try_run(disk);
@@ -99,9 +99,10 @@ impl Step {
             None => None,
         };
         wheel.keep(disk, self.now)?;
+        let not_before = if wheel.awaits_confirmation() { self.now.wall.plus(GATHER_MILLIS) } else { Millis(i64::MIN) };
         let outlook = Outlook {
             upkeep: if has_more { Some(self.now.steady) } else { wheel.next_upkeep(self.now) },
-            due: wheel.next_due(),
+            due: wheel.next_due().map(|due| due.max(not_before)),
             has_unlogged: wheel.has_unlogged(),
             oldest: wheel.oldest_record(),
             need: wheel.need,
