@@ -276,6 +276,9 @@ pub fn open(
         tracing::warn!(broker = %config.identity, "the log has timers, and timerWheelEnable is false: those that wait are not delivered and expire");
     }
     core.restore(now.wall, &lost);
+    if store.has_lost_power() && !is_slave && !config.is_elected() {
+        lower_offsets(&mut core, &**disk, &folder);
+    }
     for sentence in super::left_out::in_store(&**disk, &core.catalogue.topics, &core.turn) {
         tracing::warn!(broker = %config.identity, "{sentence}");
     }
@@ -299,6 +302,16 @@ pub fn open(
         core.leadership.replica = Some(Box::new(Replica::new((config, mode), recalled, now.steady, seed)));
     }
     Ok((store, core))
+}
+
+/// The numbers that went with the power are given again, and no group may stand behind them then: also not after another crash.
+fn lower_offsets(core: &mut Core, disk: &dyn Disk, folder: &Path) {
+    let path = folder.join(ConfigFile::ConsumerOffsets.file_name());
+    if core.lower_offsets()
+        && let Err(error) = disk.replace(&path, &core.consumption.offsets.to_json(), None)
+    {
+        tracing::warn!(path = %path.display(), %error, "offsets beyond the end of the log are moved back, but not saved yet");
+    }
 }
 
 /// As whom a broker opens its store.

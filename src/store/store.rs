@@ -79,6 +79,7 @@ pub struct Store {
     lock: Option<Box<dyn LockGuard>>,
     damaged: Option<PhysicalOffset>,
     lacks_messages: bool,
+    has_lost_power: bool,
     /// Up to where the ends are right that another broker has told (told.rs).
     pub(super) ends_known: Option<PhysicalOffset>,
 }
@@ -118,6 +119,7 @@ impl Store {
             lock: Some(lock),
             damaged,
             lacks_messages,
+            has_lost_power: recovered.has_lost_power,
             ends_known: None,
         }
     }
@@ -126,6 +128,12 @@ impl Store {
     #[must_use]
     pub fn lacks_messages(&self) -> bool {
         self.lacks_messages
+    }
+
+    /// Whether the machine went down with its last life, so that the log may be shorter than it was.
+    #[must_use]
+    pub fn has_lost_power(&self) -> bool {
+        self.has_lost_power
     }
 
     /// Where the first message stood that was lost because the log was found damaged when the store was opened.

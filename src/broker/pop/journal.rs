@@ -145,12 +145,10 @@ impl Tenure {
     fn records(&self, cx: &mut Context<'_>) -> Vec<NewMessage> {
         let writer = self.writer(cx.turn);
         let mut records: Vec<_> = self.journal.resets.iter().map(|queue| writer.reset(OWN_QUEUE, queue)).collect();
-        for (id, is_new) in &self.journal.checkpoints {
-            let Some(checkpoint) = self.leases.get(*id) else { continue };
-            let next = self.leases.cursor(&checkpoint.stamp.queue).map(|cursor| cursor.next);
-            records.push(writer.checkpoint(checkpoint, next.unwrap_or_default()));
+        for (checkpoint, is_new, next) in self.unwritten().into_iter().rev() {
+            records.push(writer.checkpoint(checkpoint, next));
             cx.stats.checkpointed(cx.turn.time.steady, &checkpoint.stamp.queue.pair);
-            if *is_new && records::is_long(&checkpoint.stamp) {
+            if is_new && records::is_long(&checkpoint.stamp) {
                 records.extend(as_timer(cx.turn, writer.timed_checkpoint(checkpoint)));
             }
         }
@@ -165,6 +163,22 @@ impl Tenure {
             }
         }
         records
+    }
+
+    /// The checkpoints of the journal, newest first: whether each is new, and where its group goes on if the log ends behind it. That is
+    /// before the messages of those that follow, which nothing else would bring back.
+    fn unwritten(&self) -> Vec<(&Checkpoint, bool, QueueOffset)> {
+        let known = self.journal.checkpoints.iter().filter_map(|(id, is_new)| Some((self.leases.get(*id)?, *is_new)));
+        let mut goes_on = OrderedMap::new();
+        let with_next = known.collect::<Vec<_>>().into_iter().rev().map(|(checkpoint, is_new)| {
+            let queue = &checkpoint.stamp.queue;
+            let at_last = self.leases.cursor(queue).map(|cursor| cursor.next).unwrap_or_default();
+            let before = goes_on.entry(queue).or_insert(at_last);
+            let next = *before;
+            *before = checkpoint.leases.iter().filter(|_| is_new).map(|lease| lease.offset).fold(next, Ord::min);
+            (checkpoint, is_new, next)
+        });
+        with_next.collect()
     }
 
     pub fn writer<'a>(&'a self, turn: &'a Turn) -> Writer<'a> {

@@ -240,9 +240,23 @@ impl Core {
                 let version = *offsets.version();
                 let raised = self.consumption.offsets.raise(now, offsets, |topic| topics.get(topic).is_some());
                 tracing::info!(broker = %self.turn.identity, raised, ?version, "took consumer offsets of a slave over");
+                // It gets offsets sooner than bytes.
+                if self.leadership.part.joining.as_ref().is_some_and(|joining| joining.has_lost_power) {
+                    self.lower_offsets();
+                }
             }
         }
         Ok(None)
+    }
+
+    /// The master has lost its power: offsets are saved beside the log, and may have outlived its end. Whether any was moved back.
+    pub(in crate::broker) fn lower_offsets(&mut self) -> bool {
+        if let Some(joining) = &mut self.leadership.part.joining {
+            joining.has_lost_power = true;
+        }
+        let view = &self.turn.view;
+        let end = |topic: &str, queue| view.next_number(topic, queue).max(view.queue_range(topic, queue).max);
+        self.consumption.offsets.lower(|topic, queue| Some(end(topic, queue)))
     }
 
     /// A member has said whose bytes are in its log. When they are those of this one and more, this one follows it to there.

@@ -47,6 +47,8 @@ pub(in crate::store) struct Outcome {
     pub(in crate::store) damaged: Option<PhysicalOffset>,
     /// This copy lacks messages of the log, because it was damaged now or before.
     pub(in crate::store) lacks_messages: bool,
+    /// The machine went down with the last life of the store.
+    pub(in crate::store) has_lost_power: bool,
 }
 
 /// Recovery while it runs.
@@ -127,6 +129,7 @@ pub(super) fn execute(
         unsynced_index: recovery.unsynced_index,
         damaged: recovery.damaged,
         lacks_messages,
+        has_lost_power: evidence.power_lost,
     })
 }
 

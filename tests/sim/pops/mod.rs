@@ -81,6 +81,18 @@ fn pop_seeds_of_one_master() {
     run_seeds(6, |seed| run(seed, None));
 }
 
+/// The offset of a retry queue is saved, and the messages before it go with the power.
+#[test]
+fn new_messages_do_not_land_behind_a_groups_offset() {
+    assert_eq!([335, 419].map(|seed| run(seed, None).err()), [None, None]);
+}
+
+/// Two pops of one queue are written together, and the power goes between their checkpoints.
+#[test]
+fn a_checkpoint_passes_no_message_of_the_next_one() {
+    assert_eq!(run(146, None).err(), None);
+}
+
 #[test]
 fn pop_mistakes_of_one_master_are_caught() {
     for mistake in [Mistake::OffsetAhead, Mistake::ExtendNothing] {

@@ -54,7 +54,9 @@ impl ConsumerOffsets {
     }
 
     /// No offset stays beyond the end of its queue, as far as that is known: new messages with those numbers would be passed over.
-    pub fn lower(&mut self, end_of: impl Fn(&str, QueueId) -> Option<QueueOffset>) {
+    /// Whether one was.
+    pub fn lower(&mut self, end_of: impl Fn(&str, QueueId) -> Option<QueueOffset>) -> bool {
+        let before = self.changes.count();
         for (key, queues) in &mut self.committed {
             for (queue, offset) in queues {
                 if let Some(end) = end_of(&key.topic, *queue).filter(|end| end < offset) {
@@ -63,6 +65,7 @@ impl ConsumerOffsets {
                 }
             }
         }
+        self.changes.count() != before
     }
 
     /// Pairs that another table has deleted go, unless that is known here. Returns how many.

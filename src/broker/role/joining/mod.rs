@@ -134,6 +134,8 @@ pub struct Joining {
     asking: bool,
     /// Whether the log has timers, of which a slave may have delivered some.
     pub(super) has_timers: bool,
+    /// Its log may be shorter than it was.
+    pub(super) has_lost_power: bool,
     retry_at: Moment,
     failure: Option<String>,
     /// Who has failed so far, and who did last.
@@ -158,6 +160,7 @@ impl Joining {
             current: None,
             asking: false,
             has_timers: false,
+            has_lost_power: false,
             retry_at: Moment(i64::MIN),
             failure: None,
             failed: BTreeSet::new(),
