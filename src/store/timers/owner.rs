@@ -84,7 +84,7 @@ impl Step {
         if let Some(heard) = self.heard.take() {
             wheel.hear(heard);
         }
-        let has_more = wheel.advance(self.now.wall, self.delivery == Some(Delivery::Append))?;
+        let has_more = wheel.advance(self.now.wall)?;
         if self.delivery == Some(Delivery::Append) && wheel.takes_back(disk)? {
             self.heard = self.wheel.take().map(|wheel| Heard { escaped: wheel.escaped, ..Heard::default() });
             return self.try_run(disk);

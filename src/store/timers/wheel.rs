@@ -149,13 +149,13 @@ impl Wheel {
     }
 
     /// One step towards the end of the log. Whether there is more to do at once.
-    pub(super) fn advance(&mut self, now: Millis, leads: bool) -> Result<bool, Error> {
+    pub(super) fn advance(&mut self, now: Millis) -> Result<bool, Error> {
         self.read_progress()?;
         self.load()?;
         if !self.is_loaded() {
             return Ok(true);
         }
-        self.index(now, leads)?;
+        self.index(now)?;
         Ok(self.sweep(now)? || !self.awaits_confirmation() && (self.goal.is_some() || self.horizon != Some(now)))
     }
 
@@ -262,10 +262,10 @@ impl Wheel {
         Ok(())
     }
 
-    fn index(&mut self, now: Millis, leads: bool) -> Result<(), Error> {
+    fn index(&mut self, now: Millis) -> Result<(), Error> {
         // A recall that a leader has taken in time counts, however long its disk or its group need to confirm it.
         let shown = self.queue().max;
-        let taken = if leads { self.view.next_number(WHEEL_TIMER, QueueId(0)).max(shown) } else { shown };
+        let taken = self.view.next_number(WHEEL_TIMER, QueueId(0)).max(shown);
         let (end, time) = self.goal.map_or((taken, now), |(end, time)| (end.min(taken), time));
         for _ in 0..STEP_RUNS {
             if self.indexed >= end.min(shown) || !self.log.has_room() {

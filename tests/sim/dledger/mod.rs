@@ -289,7 +289,8 @@ fn run_world(world: &mut World) -> Result<Coverage, String> {
     world.tell(|| format!("{:?}", world.draws));
     world.begin();
     while let Some(((at, _), happening)) = world.queue.pop_first() {
-        if at > FAULTS_MILLIS + HEAL_MILLIS {
+        // To take a disk away is a fault, and five of them in turn go on long after the others.
+        if at > FAULTS_MILLIS.max(world.replacing.last_at) + HEAL_MILLIS {
             break;
         }
         world.now = at;

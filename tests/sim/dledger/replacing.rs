@@ -18,6 +18,8 @@ const REPLACING_MILLIS: i64 = 1_000;
 pub struct Replacing {
     /// Members whose disk is a new one.
     done: usize,
+    /// When the last of them went.
+    pub last_at: i64,
 }
 
 impl World {
@@ -43,6 +45,7 @@ impl World {
             return;
         }
         self.replacing.done += 1;
+        self.replacing.last_at = self.now;
         self.crash(member, Crash::Power);
         self.empty_disk(member);
         self.coverage.met("disks replaced in turn");

@@ -222,5 +222,5 @@ fn planted_bugs_of_timers_are_caught() {
 /// The group commits nothing for two seconds, and then the recall a moment after what stands before it.
 #[test]
 fn a_recall_counts_that_is_committed_after_its_timer_was_due() {
-    assert_eq!(run(216, None).err(), None);
+    assert_eq!([216, 244].map(|seed| run(seed, None).err()), [None, None]);
 }

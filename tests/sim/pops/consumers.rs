@@ -37,7 +37,6 @@ pub enum Mistake {
 pub struct Delivery {
     number: usize,
     topic: &'static str,
-    pop_time: Millis,
     handle: String,
 }
 
@@ -57,8 +56,9 @@ struct Message {
     /// Somebody has sent an ack, whatever became of it.
     is_consumed: bool,
     is_finished: bool,
-    /// Of its newest delivery.
+    /// Of its newest delivery; two may have one time.
     pop_time: Millis,
+    handle: String,
     hidden_until: Millis,
 }
 
@@ -166,7 +166,7 @@ impl Consumers {
     fn hide(&mut self, delivery: Delivery, now: Millis) -> (Command, Purpose) {
         let millis = self.chance.below(4) as i64 * 500;
         let (until, message) = (now.plus(millis * CERTAIN_PERCENT / 100), &mut self.messages[delivery.number]);
-        if message.pop_time == delivery.pop_time {
+        if message.handle == delivery.handle {
             message.hidden_until = message.hidden_until.min(until);
         }
         let is_void = self.mistake == Some(Mistake::ExtendNothing);
@@ -179,7 +179,7 @@ impl Consumers {
     /// The message of a delivery that is certainly not over.
     fn current(&mut self, delivery: &Delivery, now: Millis) -> Option<&mut Message> {
         Some(&mut self.messages[delivery.number])
-            .filter(|known| known.pop_time == delivery.pop_time && now < known.hidden_until)
+            .filter(|known| known.handle == delivery.handle && now < known.hidden_until)
     }
 
     fn acked(&mut self, delivery: &Delivery, now: Millis) {
@@ -235,9 +235,9 @@ impl Consumers {
                 ));
             }
             self.came_again += usize::from(message.pop_time.0 > 0);
-            message.pop_time = handle.pop_time;
+            (message.pop_time, message.handle) = (handle.pop_time, handle.to_string());
             message.hidden_until = handle.pop_time.plus(handle.invisible_time * CERTAIN_PERCENT / 100);
-            self.in_hand.push(Delivery { number, topic, pop_time: handle.pop_time, handle: handle.to_string() });
+            self.in_hand.push(Delivery { number, topic, handle: handle.to_string() });
         }
         Ok(())
     }
