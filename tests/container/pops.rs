@@ -84,6 +84,17 @@ async fn an_ack_passes_more_polls_than_a_connection_may_have() -> Outcome<()> {
         let is_it = |line: &str| line.starts_with(name) && line.contains(label) && line.ends_with(value);
         until(name, || async { running.page("/metrics").await.is_ok_and(|(_, page)| page.lines().any(is_it)) }).await;
     }
+    for (name, key) in [
+        ("GROUP_CK_NUMS", "T@g"),
+        ("GROUP_ACK_NUMS", "T@g"),
+        ("BROKER_CK_NUMS", "DefaultCluster"),
+        ("BROKER_ACK_NUMS", "DefaultCluster"),
+    ] {
+        let mut view = Command { code: request::VIEW_BROKER_STATS_DATA, ..Command::default() };
+        view.ext.set("statsName", name);
+        view.ext.set("statsKey", key);
+        assert_eq!(peer.ask(&broker, view).await?.code, response::SUCCESS, "{name} has counted nothing");
+    }
     drop(proxy);
     running.stop().await;
     Ok(())

@@ -20,6 +20,7 @@ mod descriptors;
 mod endings;
 mod full_disk;
 mod healthy;
+mod left_out;
 mod memory;
 mod pipes;
 mod program;
