@@ -12,6 +12,7 @@ bindAddress = "127.0.0.1"
 listenPort = 9811
 [[broker]]
 brokerName = "broker-a"
+brokerIP1 = "127.0.0.1"
 listenPort = 9911
 storePathRootDir = "target/tmp/embedded"
 "#;

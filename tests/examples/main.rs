@@ -24,7 +24,7 @@ fn two_masters() {
 
 #[test]
 fn embed() {
-    check("embed", &["broker-a_0 is serving at ", "through Some(0.0.0.0:9976)", "not saved: []"]);
+    check("embed", &["broker-a_0 is serving at 127.0.0.1:9911", "through Some(127.0.0.1:9976)", "not saved: []"]);
 }
 
 #[test]
