@@ -7,7 +7,7 @@ use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::ids::QueueOffset;
 
 use crate::fleet::{commit, offset_of};
-use crate::slaves::slave_table;
+use crate::slaves::{slave_table, until_equal};
 use crate::support::{Outcome, Peer, Running, broker_table, configuration, free_port, java_conf, until};
 
 /// A master, which can be taken away, and its slave in the same container.
@@ -285,6 +285,8 @@ async fn a_master_that_stopped_in_order_takes_over_what_its_slave_has_done() -> 
         offset_of(peer, &slave, request::QUERY_CONSUMER_OFFSET, "T", "g").await.is_ok_and(|got| got == Some(offset))
     };
     until("the slave has the master's offset", || slave_has(&pair.peer, 1)).await;
+    // The tables travel one by one, and an ASYNC_MASTER stops without waiting for them.
+    until_equal(&pair.peer, &master, &slave).await;
     let own = format!("127.0.0.1:{}", pair.ports.1);
     let (both, rest) = pair.text.split_once("namesrvAddr = \"").ok_or("no NameServers")?;
     let (_, rest) = rest.split_once('"').ok_or("no NameServers")?;
