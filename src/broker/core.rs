@@ -306,6 +306,7 @@ impl Core {
         let expired = self.consumption.pending_pulls.expired(steady);
         self.read_again(expired, actions);
         self.join(actions);
+        self.stand_back(actions);
         self.keep_member(now, actions);
         self.keep_replica(actions);
         self.answer_early(now, actions);
@@ -314,7 +315,7 @@ impl Core {
         lite::upkeep(self, actions);
         self.ask_for_ends(actions);
         self.keep_timers(actions);
-        if self.delivers() {
+        if self.begins_deliveries() {
             let polls = self.schedule.delays.poll(self.turn.time);
             actions.extend(polls.into_iter().map(|(level, from)| Action::ReadDelayed { level, from }));
         }
@@ -355,7 +356,7 @@ impl Core {
                 self.schedule.delays.is_dirty(),
                 &self.turn.config,
             ),
-            self.schedule.delays.next_deadline().filter(|_| self.delivers()),
+            self.schedule.delays.next_deadline().filter(|_| self.begins_deliveries()),
             self.schedule.timers.next_deadline(),
             self.join_deadline(),
             self.transactions.next_deadline(&self.turn),

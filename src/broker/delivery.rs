@@ -50,7 +50,7 @@ impl Core {
                 wait = Some(due);
                 break;
             }
-            if !self.delivers() {
+            if !self.begins_deliveries() {
                 break;
             }
             if unit

@@ -269,6 +269,7 @@ impl Machine {
         while let Some(heard) = self.core.schedule.timers.take_heard() {
             self.store.hear_of_timers(&heard);
         }
+        self.core.schedule.timers.is_wheel_behind = self.store.has_to_hear_of_timers();
         self.store.deliver_timers(self.core.timer_delivery());
     }
 

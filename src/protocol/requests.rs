@@ -237,6 +237,7 @@ table! {
         GET_ALL_DELAY_OFFSET                     | Control | Source;
         own::WATCH_TABLES                        | Control | Source;
         own::QUEUE_ENDS                          | Control | Source;
+        own::STEP_BACK                           | Control | Nothing;
         GET_ALL_MESSAGE_REQUEST_MODE             | Control | Nothing;
         GET_TIMER_CHECK_POINT                    | Control | Nothing;
         GET_TIMER_METRICS                        | Control | Nothing;

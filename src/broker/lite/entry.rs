@@ -54,7 +54,7 @@ pub(in crate::broker) fn request(
     command: &Command,
     actions: &mut Vec<Action>,
 ) -> Result<Outcome, Error> {
-    let delivers = core.delivers();
+    let delivers = core.begins_deliveries();
     let (lite, parts) = &mut split(core, actions);
     match command.code {
         request::GET_BROKER_LITE_INFO..=request::TRIGGER_LITE_DISPATCH => lite.inform(parts, to, command),
@@ -204,7 +204,7 @@ pub(in crate::broker) fn upkeep(core: &mut Core, actions: &mut Vec<Action>) {
     if core.lite.subscriptions.subscribers.is_empty() && core.lite.next_deadline().is_none() {
         return;
     }
-    let delivers = core.delivers();
+    let delivers = core.begins_deliveries();
     let (lite, mut parts) = split(core, actions);
     if delivers {
         lite.serve(&mut parts);

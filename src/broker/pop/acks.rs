@@ -82,6 +82,7 @@ impl Tenure {
             tenure.leases.cursor(queue).map(|cursor| (cursor.is_blocked(), is_saturated(cursor, &cx.turn.config.pop)))
         };
         let before = obstacles(self);
+        self.note_ack(queue, offset);
         self.release(queue, offset);
         if before != Some((false, false)) && obstacles(self) != before {
             self.polls.wake_reader_of(&queue.pair);

@@ -34,12 +34,15 @@ pub fn request(
     command: &mut Command,
     actions: &mut Vec<Action>,
 ) -> Result<(), Error> {
-    if !core.delivers() {
+    if !core.begins_deliveries() {
         return Err(Error::SlaveDoesNotPop { broker: core.turn.identity.name.clone() });
     }
     let (pops, mut cx) = split(core, actions);
     match &mut pops.tenure {
-        Some(tenure) if tenure.is_loaded => tenure.request(to, client, command, &mut cx),
+        Some(tenure) if tenure.is_loaded => {
+            tenure.is_handed_over = false;
+            tenure.request(to, client, command, &mut cx)
+        }
         _ if pops.early.len() >= EARLY_MAX => Err(not_loaded()),
         _ => {
             let until = cx.turn.time.steady.plus(EARLY_MILLIS);
@@ -66,6 +69,9 @@ pub fn upkeep(core: &mut Core, actions: &mut Vec<Action>) {
         tenure.read_log(&mut cx);
         if let Some(content) = pops.order_file.take_if(|_| tenure.is_loaded) {
             tenure.take_over_ordered(&content, &cx);
+        }
+        if tenure.is_loaded && !pops.handed.is_empty() {
+            std::mem::take(&mut pops.handed).into_values().flatten().for_each(|record| tenure.inherit(record, &mut cx));
         }
     }
     pops.serve_early(&mut cx);
@@ -198,6 +204,13 @@ impl Pops {
     pub fn stopping(&mut self, turn: &Turn, actions: &mut Vec<Action>) {
         if let Some(tenure) = &mut self.tenure {
             tenure.is_stopping = true;
+        }
+        self.dismiss_polls(turn, actions);
+    }
+
+    /// Whoever waits gets nothing.
+    pub fn dismiss_polls(&mut self, turn: &Turn, actions: &mut Vec<Action>) {
+        if let Some(tenure) = &mut self.tenure {
             actions.extend(tenure.polls.take_all(&|_| true).iter().map(|poll| nothing(poll, turn)));
         }
     }
@@ -205,7 +218,9 @@ impl Pops {
     /// What is in memory does not count any more.
     pub fn end_tenure(&mut self, turn: &Turn, actions: &mut Vec<Action>) {
         self.stopping(turn, actions);
-        if self.tenure.as_ref().is_some_and(|tenure| !tenure.writes && !tenure.leases.checkpoints().is_empty()) {
+        let is_forgotten = |tenure: &Tenure| !tenure.writes && !tenure.is_handed_over;
+        if self.tenure.as_deref().is_some_and(|tenure| is_forgotten(tenure) && !tenure.leases.checkpoints().is_empty())
+        {
             tracing::warn!(broker = %turn.identity,
                 "acts no more while popped messages are in flight: later ones that were acknowledged here may come again");
         }

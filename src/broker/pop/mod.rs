@@ -11,13 +11,15 @@
 //!
 //! Invariants: all state belongs to one tenure, which begins by reading the log, so a restart, a new leader and a failed write are the same
 //! case; an answer waits for its records as a producer's does; one read at a time serves all polls of a group and topic; a slave that acts for
-//! its master writes nothing, and commits no offset past a message that it has given out and that is not acknowledged.
+//! its master writes nothing, and commits no offset past a message that it has given out and that is not acknowledged. What it would have
+//! written, its master does when it is back (handover.rs).
 
 mod acks;
 mod cursors;
 mod entry;
 mod figures;
 mod granting;
+mod handover;
 mod journal;
 mod planning;
 mod polls;
@@ -35,11 +37,13 @@ use std::sync::Arc;
 use super::action::{Action, RequestId};
 use super::catalogue::Catalogue;
 use super::consumption::Consumption;
+use super::consumption::leases::records::Record;
 use super::consumption::leases::{CheckpointId, GroupQueue, Lease, Leases, order_file};
 use super::consumption::offsets::TopicGroup;
 use super::core::Client;
 use super::stats::Stats;
 use super::turn::Turn;
+use crate::ordered::OrderedMap;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Millis, Moment, PhysicalOffset, QueueId};
 
@@ -62,6 +66,8 @@ pub struct Pops {
     notices: Vec<Notice>,
     /// `consumerOrderInfo.json`, until a tenure has taken it over.
     order_file: Option<Vec<u8>>,
+    /// What slaves have handed over, by their addresses, for as long.
+    handed: OrderedMap<String, Vec<Record>>,
 }
 
 impl Pops {

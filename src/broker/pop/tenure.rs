@@ -6,11 +6,11 @@ use super::reading::Harvest;
 use super::replay::ReviveLog;
 use super::revival::Revival;
 use super::{Context, Found, Notice, Progress};
-use crate::broker::consumption::leases::Leases;
 use crate::broker::consumption::leases::commits::{self, Commits};
+use crate::broker::consumption::leases::{Leases, Stamp};
 use crate::broker::consumption::offsets::TopicGroup;
 use crate::ordered::OrderedMap;
-use crate::protocol::ids::{Millis, Moment};
+use crate::protocol::ids::{Millis, Moment, QueueOffset};
 use crate::remoting::ConnectionId;
 use crate::store::Arrival;
 
@@ -30,6 +30,9 @@ pub(super) struct Tenure {
     /// The table has all that the log said when it began.
     pub is_loaded: bool,
     pub is_stopping: bool,
+    /// Of a slave: acks for messages that the log has in flight, and whether its master has got all that it would have written.
+    pub acks_for_master: Vec<(Stamp, QueueOffset)>,
+    pub is_handed_over: bool,
     pub leases: Leases,
     pub polls: Polls,
     /// Peers that do not take their answers now, each with the groups and topics whose messages it was passed over for.
@@ -50,6 +53,8 @@ impl Tenure {
             began: cx.turn.time.wall,
             is_loaded: false,
             is_stopping: false,
+            acks_for_master: Vec::new(),
+            is_handed_over: false,
             leases: Leases::default(),
             polls: Polls::default(),
             congested: OrderedMap::new(),

@@ -184,6 +184,7 @@ impl Core {
             request::GET_MAX_OFFSET => offset::max_offset(&self.turn, command),
             request::GET_MIN_OFFSET => offset::min_offset(&self.turn, command),
             own::QUEUE_ENDS => Ok(ok_json(&self.turn.view.queue_ends())),
+            own::STEP_BACK => self.step_back(actions),
             request::HEART_BEAT => {
                 let Core { turn, catalogue, clients, .. } = self;
                 client::heartbeat(catalogue, clients, turn, from, command, actions)

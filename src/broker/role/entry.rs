@@ -8,7 +8,7 @@ use crate::broker::group::Presence;
 use crate::broker::upstream::Upstream;
 use crate::protocol::body::epochs::{EpochEntry, EpochEntryCache};
 use crate::protocol::body::topic::TopicConfigAndMapping;
-use crate::protocol::codes::{request, response};
+use crate::protocol::codes::{own, request, response};
 use crate::protocol::command::Command;
 use crate::protocol::ha::Epoch;
 use crate::protocol::headers::broker_admin::{EpochCacheResponse, ExchangeHaInfo};
@@ -153,9 +153,10 @@ impl Core {
         }
     }
 
-    /// When joining goes on by itself.
+    /// When joining goes on by itself, or a slave that has stepped back.
     pub(in crate::broker) fn join_deadline(&self) -> Option<Moment> {
-        self.leadership.part.next_step
+        let part = &self.leadership.part;
+        part.next_step.into_iter().chain(part.stepped_back.map(|stepped_back| stepped_back.until)).min()
     }
 
     fn question(&self, question: Question) -> Command {
@@ -164,6 +165,7 @@ impl Core {
             Question::Exchange => request::EXCHANGE_BROKER_HA_INFO,
             Question::Topics => request::GET_ALL_TOPIC_CONFIG,
             Question::Groups => request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG,
+            Question::StepBack => own::STEP_BACK,
             Question::DelayOffsets => request::GET_ALL_DELAY_OFFSET,
             Question::Timers => request::GET_TIMER_CHECK_POINT,
             Question::ConsumerOffsets => request::GET_ALL_CONSUMER_OFFSET,
@@ -187,6 +189,7 @@ impl Core {
             response::SUCCESS => Ok(answer),
             // A Java slave whose master no controller chooses has nothing to say of its log, and one without a wheel of timers.
             _ if matches!(question, Question::Log | Question::Timers) => Ok(Command::default()),
+            response::REQUEST_CODE_NOT_SUPPORTED if question == Question::StepBack => Ok(Command::default()),
             code => Err(format!("code {code}: {}", answer.remark.as_deref().unwrap_or("no remark"))),
         });
         let taken = answer.and_then(|answer| self.take_answer(now, question, &answer, actions));
@@ -228,6 +231,9 @@ impl Core {
                 let table = json::from_java(&answer.body.to_bytes()).map_err(|error| error.to_string())?;
                 let raised = self.catalogue.groups.raise(table);
                 tracing::info!(broker = %self.turn.identity, raised, "took groups of a slave over");
+            }
+            Question::StepBack => {
+                self.pops.take_over(&self.leadership.part.asked, &answer.body.to_bytes(), &self.turn)?;
             }
             Question::DelayOffsets => {
                 self.schedule.delays.raise(&answer.body.to_bytes()).map_err(|error| error.to_string())?;

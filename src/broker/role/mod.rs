@@ -12,7 +12,7 @@
 //! A joining broker is not registered and refuses what would make it differ from the others; it tells and answers where logs are.
 //! An acting slave takes no messages either: it gives them out, locks queues, and has what comes due of the delay levels stored by
 //! another master (`Action::Escape`). Who acts is no vote: each slave looks at the members its NameServers name, so for a moment there
-//! may be two, which costs messages that come twice and loses none.
+//! may be two, which costs messages that come twice and loses none. A master that is back has its slaves step back first (stepping_back.rs).
 //!
 //! Invariants: a broker that has left joining does not go back; a master never acts; a joining broker delivers nothing; a master that
 //! joins lets no follower in, and begins no epoch, before it has what its followers have.
@@ -21,6 +21,7 @@ mod copies;
 mod entry;
 pub(super) mod joining;
 pub(super) mod slaves;
+mod stepping_back;
 
 use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset};
 
@@ -32,6 +33,7 @@ use super::turn::Turn;
 use copies::OtherCopies;
 use joining::{Awaited, Joining};
 use slaves::{Memory, Slaves};
+use stepping_back::SteppedBack;
 
 /// Whether a broker of this configuration takes part only after it has joined (Java: `BrokerController` isolates it then).
 #[must_use]
@@ -54,6 +56,8 @@ pub struct Part {
     /// A master that joins has begun its epoch.
     has_epoch: bool,
     acting: bool,
+    /// Its master is taking over.
+    stepped_back: Option<SteppedBack>,
     presence: Option<Presence>,
     /// The slaves of a master.
     pub(super) slaves: Memory,
@@ -160,6 +164,7 @@ impl Core {
         self.leadership.part.members = Some(members);
         self.review();
         if self.turn.is_slave() && !had_master && self.leadership.part.has_master() {
+            self.leadership.part.stepped_back = None;
             self.master_is_back(actions);
         }
     }

@@ -9,6 +9,7 @@ use crate::broker::event::Event;
 use crate::broker::group::{Members, Presence};
 use crate::broker::testing::{Bench, START, client, command, shown};
 use crate::protocol::codes::request::*;
+use crate::protocol::codes::{own, response};
 use crate::protocol::command::Command;
 use crate::protocol::ha::{Dialect, Epoch};
 use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset, QueueId, QueueOffset};
@@ -174,9 +175,11 @@ fn an_acting_slave_has_due_messages_stored_elsewhere() {
     escaped(&mut bench, delayed(1), Ok(()));
     assert_eq!(bench.machine.core.schedule.delays.progress().next(), Some((1, QueueOffset(2))));
 
-    // The master is back: what comes due now is its business.
-    named(&mut bench, &[0, 2]);
+    // The master is back: what comes due now is its business, before the NameServers name it and after.
+    assert_eq!(bench.ask(own::STEP_BACK, &[], "").code, 0);
     super::tests::delayed(&mut bench, "three");
+    bench.pass(2_000);
+    named(&mut bench, &[0, 2]);
     bench.pass(2_000);
     assert_eq!(wants(&mut bench), [""; 0]);
 }
@@ -217,6 +220,9 @@ fn a_master_joins_with_what_its_slave_has_done_meanwhile() {
         bench.machine.core.catalogue.topics.get("made-later").is_some()
             && bench.machine.core.catalogue.topics.get("t").is_some()
     );
+    assert_eq!(wants(&mut bench), ["990103 of 10.0.0.1:10911"]);
+    let unknown = Command { code: response::REQUEST_CODE_NOT_SUPPORTED, ..Command::default() };
+    bench.event(Event::Called { then: AfterCall::Joining { question: Question::StepBack }, answer: Ok(unknown) });
     assert_eq!(wants(&mut bench), ["45 of 10.0.0.1:10911"]);
     answered(&mut bench, Question::DelayOffsets, r#"{"offsetTable":{1:1,2:99}}"#);
     assert_eq!(wants(&mut bench), ["43 of 10.0.0.1:10911"]);

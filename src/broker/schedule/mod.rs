@@ -37,4 +37,10 @@ impl Schedule {
             group: topic_name::SCHEDULE_GROUP.into(),
         }
     }
+
+    /// Whether nothing is under way, so that its positions say all that was delivered.
+    #[must_use]
+    pub fn is_settled(&self) -> bool {
+        self.delays.is_idle() && self.timers.is_settled()
+    }
 }

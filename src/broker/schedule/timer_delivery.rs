@@ -27,6 +27,8 @@ pub struct TimerDelivery {
     unsent: Vec<NewMessage>,
     under_way: usize,
     heard: Vec<Heard>,
+    /// The wheel was told of timers that its checkpoint does not show yet.
+    pub is_wheel_behind: bool,
     asks_at: Option<Moment>,
 }
 
@@ -90,6 +92,12 @@ impl TimerDelivery {
         if self.under_way == 0 && self.unsent.is_empty() {
             self.heard.extend(self.escaping.take().map(Heard::from));
         }
+    }
+
+    /// Whether no message is on its way, and the wheel knows of all batches that are done.
+    #[must_use]
+    pub fn is_settled(&self) -> bool {
+        self.under_way == 0 && self.heard.is_empty() && !self.is_wheel_behind
     }
 
     /// Another broker has delivered timers.

@@ -115,6 +115,19 @@ impl Transactions {
         actions.push(self.read(Wanted::Due(places)));
     }
 
+    /// The round takes no further step, and the next one is a whole interval away.
+    pub fn end_round(&mut self, turn: &Turn) {
+        self.rounds.running = None;
+        self.rounds.next = turn.time.steady.plus(turn.config.transactions.check_interval_millis);
+        self.rounds.next_rescue = self.rounds.next;
+    }
+
+    /// Whether nothing is being handed over, and the offsets say all that was.
+    #[must_use]
+    pub fn is_settled(&self) -> bool {
+        self.rounds.awaited == 0 && (self.replay.is_some() || self.checkpoints.next_deadline().is_none())
+    }
+
     fn begin_rescue(&mut self, turn: &Turn) {
         let (rounds, now) = (&mut self.rounds, turn.time.steady);
         if let Some(end) = turn.view.expiring()

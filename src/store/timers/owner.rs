@@ -28,6 +28,8 @@ pub(in crate::store) struct Owner {
     has_news: bool,
     is_damaged: bool,
     heard: Option<Heard>,
+    /// The step that runs has something to hear.
+    is_hearing: bool,
     delivery: Option<Delivery>,
     /// Both clocks at the last look.
     now: Now,
@@ -134,6 +136,12 @@ impl Store {
         }
     }
 
+    /// Whether the wheel's checkpoint still lacks some of those.
+    #[must_use]
+    pub fn has_to_hear_of_timers(&self) -> bool {
+        self.timers.heard.is_some() || self.timers.is_hearing
+    }
+
     pub(in crate::store) fn look_for_timers(&mut self, arrivals: &[Arrival]) {
         let is_timer = |arrival: &Arrival| matches!(&*arrival.topic, WHEEL_TIMER | TIMER_PROGRESS);
         if arrivals.iter().any(is_timer) && self.shared.options.timers.is_some() {
@@ -171,6 +179,7 @@ impl Store {
     pub(in crate::store) fn wheel_step(&mut self, now: Now, delivery: Option<Delivery>) -> Option<Box<Step>> {
         let options = self.shared.options.timers.clone().filter(|_| self.timers.is_active)?;
         let (wheel, heard, is_damaged) = (self.timers.wheel.take(), self.timers.heard.take(), self.timers.is_damaged);
+        self.timers.is_hearing = heard.is_some();
         Some(Box::new(Step { view: self.view(), options, now, wheel, is_damaged, heard, delivery }))
     }
 
@@ -180,7 +189,7 @@ impl Store {
         }
         let timers = &mut self.timers;
         timers.is_damaged &= step.wheel.is_none();
-        (timers.is_running, timers.wheel) = (false, step.wheel);
+        (timers.is_running, timers.is_hearing, timers.wheel) = (false, false, step.wheel);
         match result {
             Ok((outlook, due)) => {
                 timers.outlook = outlook;

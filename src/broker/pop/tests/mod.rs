@@ -126,6 +126,12 @@ fn wait(bench: &mut Bench, millis: i64) {
 
 /// The broker forgets all but its log and its tables; without `has_offsets` those were never saved.
 fn restart(bench: &mut Bench, has_offsets: bool) {
+    forget(bench, has_offsets);
+    bench.pass(1);
+}
+
+/// The same, before its first turn.
+fn forget(bench: &mut Bench, has_offsets: bool) {
     let core = &bench.machine.core;
     let loaded = Loaded {
         topics: Some(core.catalogue.topics.to_json()),
@@ -134,5 +140,4 @@ fn restart(bench: &mut Bench, has_offsets: bool) {
         ..Loaded::default()
     };
     bench.machine.core = Core::new(core.turn.config.clone(), core.turn.view.clone(), &loaded, bench.now, 8).unwrap();
-    bench.pass(1);
 }

@@ -2,6 +2,7 @@ use super::*;
 use crate::broker::event::Event;
 use crate::broker::group::Members;
 use crate::config::Role;
+use crate::protocol::codes::own;
 use crate::protocol::ids::BrokerId;
 
 /// The broker is a slave with the log that it has; its master is there, or is not.
@@ -31,4 +32,65 @@ fn a_slave_goes_on_for_its_master_which_comes_back_to_what_is_left() {
     restart(bench, true);
     wait(bench, 2 * INVISIBLE);
     assert_eq!(shown(&pop(bench, &[])), "left");
+}
+
+/// The slave steps back, and its master begins with the slave's offsets and with what that hands over.
+fn master_is_back(bench: &mut Bench) {
+    let handed = bench.ask(own::STEP_BACK, &[], "").body.to_bytes();
+    assert_eq!(answer(bench, request::POP_MESSAGE, &[]).code, 14);
+    forget(bench, true);
+    let Core { pops, turn, .. } = &mut bench.machine.core;
+    pops.take_over("slave", &handed, turn).unwrap();
+    bench.pass(1);
+}
+
+#[test]
+fn nothing_that_was_acknowledged_at_a_slave_comes_again_at_its_master() {
+    let bodies = ["old", "old acked", "old again", "held", "acked", "acked later", "new"];
+    let bench = &mut broker("enableSlaveActingMaster = true", &bodies);
+    pop(bench, &[("maxMsgNums", "1"), ("invisibleTime", "30000")]);
+    let old = pop(bench, &[("maxMsgNums", "2")]);
+    as_slave(bench, &[1]);
+    ack(bench, &old[0]);
+    wait(bench, INVISIBLE + 1_000);
+    let there = pop(bench, &[("maxMsgNums", "4")]);
+    assert_eq!(shown(&there), "old again' held acked acked later");
+    [0, 2].iter().for_each(|index| ack(bench, &there[*index]));
+    let waiting = poll(bench, &[("queueId", "1")]);
+
+    master_is_back(bench);
+    assert_eq!(polled(bench, waiting), Some(String::new()));
+    ack(bench, &there[3]);
+    // The log has it all by now.
+    restart(bench, true);
+    let new = pop(bench, &[]);
+    assert_eq!(shown(&new), "new");
+    ack(bench, &new[0]);
+    wait(bench, 3 * INVISIBLE);
+    assert_eq!(shown(&pop(bench, &[])), "held' old'");
+}
+
+#[test]
+fn an_ordered_queue_stays_blocked_at_the_master() {
+    let (bench, ordered) = (&mut broker("enableSlaveActingMaster = true", &["a", "b", "c"]), ("order", "true"));
+    as_slave(bench, &[1]);
+    let there = pop(bench, &[ordered, ("maxMsgNums", "2")]);
+    ack(bench, &there[1]);
+    master_is_back(bench);
+    assert_eq!(shown(&pop(bench, &[ordered])), "");
+    ack(bench, &there[0]);
+    assert_eq!(shown(&pop(bench, &[ordered])), "c");
+}
+
+#[test]
+fn a_slave_goes_on_with_what_it_knew_when_its_master_does_not_come_after_all() {
+    let bench = &mut broker("enableSlaveActingMaster = true", &["held", "acked", "new"]);
+    as_slave(bench, &[1]);
+    let there = pop(bench, &[("maxMsgNums", "2"), ("invisibleTime", "60000")]);
+    ack(bench, &there[1]);
+    assert_eq!(bench.ask(own::STEP_BACK, &[], "").code, 0);
+    wait(bench, 9_000);
+    assert_eq!(answer(bench, request::POP_MESSAGE, &[]).code, 14);
+    wait(bench, 1_000);
+    assert_eq!(shown(&pop(bench, &[])), "new");
 }

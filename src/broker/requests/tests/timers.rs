@@ -8,7 +8,7 @@ use crate::broker::testing::{Bench, START, command};
 use crate::config::Role;
 use crate::env::SystemDisk;
 use crate::protocol::body::timer::TimerCheckpoint;
-use crate::protocol::codes::request;
+use crate::protocol::codes::{own, request};
 use crate::protocol::ids::{BrokerId, PhysicalOffset, QueueId};
 use crate::protocol::properties::{self, key};
 use crate::protocol::topic_name::WHEEL_TIMER;
@@ -49,6 +49,27 @@ fn is_believed(slave: &mut Bench, delivered: i64) -> bool {
     (0..3).for_each(|_| slave.pass(10_000));
     let answer = slave.ask(request::GET_TIMER_CHECK_POINT, &[], "").body.to_bytes();
     java.version <= TimerCheckpoint::decode(&answer).unwrap().0.version
+}
+
+#[test]
+fn a_slave_steps_back_when_its_checkpoint_has_all_that_it_has_delivered() {
+    let mut slave = Bench::with(SLAVE);
+    [1_000, 3_000].into_iter().for_each(|delay| copy(&mut slave, "t", delay, &[]));
+    slave.event(Event::Members(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
+    let escapes = |slave: &mut Bench, seconds| {
+        (0..seconds).for_each(|_| slave.pass(1_000));
+        let then = |action| if let Action::Escape { then, .. } = action { Some(then) } else { None };
+        std::mem::take(&mut slave.outside).into_iter().filter_map(then).collect::<Vec<_>>()
+    };
+    let then = escapes(&mut slave, 2).remove(0);
+    assert_eq!(slave.ask(own::STEP_BACK, &[], "").code, 2, "one is on its way");
+    slave.jobs_run = false;
+    slave.event(Event::Escaped { then, result: Ok(()) });
+    assert_eq!(slave.ask(own::STEP_BACK, &[], "").code, 2, "the wheel has not heard of it");
+    slave.jobs_run = true;
+    slave.pass(0);
+    assert_eq!(slave.ask(own::STEP_BACK, &[], "").code, 0);
+    assert_eq!([9, 3].map(|seconds| escapes(&mut slave, seconds).len()), [0, 1], "the next one is left to the master");
 }
 
 #[test]

@@ -331,6 +331,23 @@ fn an_acting_slave_hands_open_transactions_over_once() {
 }
 
 #[test]
+fn a_slave_that_steps_back_finishes_one_transaction_and_leaves_the_others_to_its_master() {
+    let mut master = bench("");
+    ["a", "b"].into_iter().for_each(|id| drop(prepare(&mut master, id, &[])));
+    let mut slave = Bench::with(&format!("{ACTING}\ntransactionCheckInterval = 1000"));
+    messages(&master, HALVES).into_iter().for_each(|message| slave.copied(message));
+    slave.event(Event::Members(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
+    slave.pass(ROUND);
+    let Some(Action::Escape { then, .. }) = slave.outside.pop() else { panic!("nothing is handed over") };
+    let step_back = |slave: &mut Bench| slave.ask(crate::protocol::codes::own::STEP_BACK, &[], "").code;
+    assert_eq!(step_back(&mut slave), 2);
+    slave.event(Event::Escaped { then, result: Ok(()) });
+    assert_eq!((step_back(&mut slave), position(&slave)), (0, Some(1)));
+    (0..9).for_each(|_| slave.pass(1_000));
+    assert!(!slave.outside.iter().any(|action| matches!(action, Action::Escape { .. })));
+}
+
+#[test]
 fn an_acting_slave_hands_nothing_over_that_its_offset_cannot_pass() {
     let mut master = bench("");
     prepare(&mut master, "a", &[]);

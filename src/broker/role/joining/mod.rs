@@ -4,7 +4,7 @@
 //! master: for each other member, by id:  1007 "what is in your log?" -> more than here: fetch it -> next
 //!         then lead: a new epoch begins where the log ends, and followers are let in
 //!         for each other member, by id:  906 "follow me" -> its link stands -> its topics and groups, if they are newer
-//!                                        -> its delay offsets, its timers, its consumer offsets -> next
+//!                                        -> "step back", and its popped messages -> its delay offsets, its timers, its consumer offsets -> next
 //! slave:  906 to the master, "where is your log?" -> the link stands -> online
 //! nobody else, or a slave without a master: online at once
 //! any failure: again after a second, with the members of that moment
@@ -61,6 +61,8 @@ pub enum Question {
     Topics,
     /// 201.
     Groups,
+    /// Ours: a slave is to stop acting, and to say which popped messages are in flight.
+    StepBack,
     /// 45.
     DelayOffsets,
     /// 60.
@@ -110,6 +112,7 @@ enum Stage {
     },
     Topics,
     Groups,
+    StepBack,
     DelayOffsets,
     Timers,
     ConsumerOffsets,
@@ -268,6 +271,7 @@ impl Joining {
             Stage::Log | Stage::CatchUp { .. } => Question::Log,
             Stage::Topics => Question::Topics,
             Stage::Groups => Question::Groups,
+            Stage::StepBack => Question::StepBack,
             Stage::DelayOffsets => Question::DelayOffsets,
             Stage::Timers => Question::Timers,
             Stage::ConsumerOffsets => Question::ConsumerOffsets,
@@ -361,7 +365,9 @@ impl Joining {
                 self.current = Some((member, Stage::Link { since: now }));
             }
             (Ok(_), Stage::Topics) => self.current = Some((member, Stage::Groups)),
-            (Ok(_), Stage::Groups) => self.current = Some((member, Stage::DelayOffsets)),
+            // Without NameServers that name the members nobody acts.
+            (Ok(_), Stage::Groups) if !self.awaited.unnamed => self.current = Some((member, Stage::StepBack)),
+            (Ok(_), Stage::Groups | Stage::StepBack) => self.current = Some((member, Stage::DelayOffsets)),
             (Ok(_), Stage::DelayOffsets) if self.has_timers => self.current = Some((member, Stage::Timers)),
             (Ok(_), Stage::DelayOffsets | Stage::Timers) => self.current = Some((member, Stage::ConsumerOffsets)),
             (Ok(_), Stage::ConsumerOffsets) => {

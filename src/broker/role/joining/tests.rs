@@ -63,6 +63,7 @@ fn a_master_takes_over_what_each_slave_has() {
             (Answer, "10001 the log to flow between this broker and broker 1 at h1"),
             (Linked(&[1]), "Topics 1 h1"),
             (Answer, "Groups 1 h1"),
+            (Answer, "StepBack 1 h1"),
             (Answer, "DelayOffsets 1 h1"),
             (Answer, "ConsumerOffsets 1 h1"),
             (Answer, "Exchange 2 h2"),

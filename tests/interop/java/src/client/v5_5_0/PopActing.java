@@ -34,12 +34,14 @@ public final class PopActing {
         atSlave.hide(Popper.handle(got.get(2)), 0);
         List<MessageExt> there = atSlave.pop(32, Popper.HOUR);
         env.equal("at the slave", "m2' m3 m4", Popper.shown(there));
-        atSlave.ackAll(there.subList(0, 2));
+        // Behind one that is in flight, so no offset can say it.
+        atSlave.ackAll(List.of(there.get(0), there.get(2)));
 
         Acting.want("the master is back");
         soon(env, "the master serves", () -> atMaster.api.getTopicRouteInfoFromNameServer(topic, 60_000)
             .getBrokerDatas().get(0).getBrokerAddrs().containsValue(master));
-        env.equal("what is left", "m4", Popper.shown(atMaster.takeUntil("m4")));
+        atMaster.hide(Popper.handle(there.get(1)), 0);
+        env.equal("what is left", "m3'", Popper.shown(atMaster.takeUntil("m3")));
     }
 
     /** Until then brokers may refuse. */
