@@ -83,7 +83,7 @@ impl Tenure {
                     }
                 }
             }
-            Record::Checkpoint { .. } | Record::Reset(_) => {}
+            Record::Checkpoint { .. } | Record::Revival(_) | Record::Reset(_) => {}
         }
     }
 

@@ -175,7 +175,7 @@ pub struct Written {
 enum What {
     /// A record of the journal, for a queue of the revive topic or for a timer. The last one of a turn has the answers.
     Record { queue: Option<QueueId>, answers: Vec<(RequestId, Command)> },
-    /// The copy of a message in its retry topic, with the ack of its lease.
+    /// The copy of a message in its retry topic, between its announcement and the ack of its lease.
     Retry { id: CheckpointId, lease: Lease, topic: Arc<str> },
     /// The copy of a message whose file retention wants.
     Kept { id: CheckpointId, lease: Lease },

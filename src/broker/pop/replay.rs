@@ -13,6 +13,7 @@ use crate::broker::scan::Scan;
 use crate::broker::turn::Turn;
 use crate::ordered::OrderedMap;
 use crate::protocol::ids::{Moment, Now, PhysicalOffset, QueueId, QueueOffset};
+use crate::protocol::properties::key;
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name;
 use crate::store::{Arrival, Patience, ReadError, RunLimit, View};
@@ -183,6 +184,7 @@ impl Tenure {
             // The tenure has written them itself.
             Record::Reset(_) | Record::Checkpoint { next: Some(_), .. } if self.is_loaded && self.writes => {}
             Record::Reset(_) if self.is_loaded => {}
+            Record::Revival(ack) => self.apply(*ack, cx),
             Record::Reset(queue) => self.leases.cursor_mut(&queue).next = QueueOffset(0),
             Record::Checkpoint { checkpoint, next } => self.restore(*checkpoint, next, cx),
             Record::Ack { queue, pop_time, offsets } => {
@@ -248,16 +250,37 @@ impl Scan for ReadPage {
         let (mut records, mut trouble) = (Vec::with_capacity(run.entries.len()), None);
         for entry in &run.entries {
             let stored = entry.record.as_ref().and_then(|record| RecordView::parse(record, BodyCrc::Trust).ok());
-            match stored.map(|stored| Record::read(&stored, &self.broker_name, self.now)) {
-                Some(Ok(record)) => records.push(record),
-                Some(Err(error)) => trouble = Some(format!("record {}: {error}", entry.offset)),
+            match stored.map(|stored| (Record::read(&stored, &self.broker_name, self.now), stored)) {
+                Some((Ok(record), stored)) => records.push((record, stored)),
+                Some((Err(error), _)) => trouble = Some(format!("record {}: {error}", entry.offset)),
                 None => trouble = Some(format!("record {} is damaged or has expired", entry.offset)),
             }
         }
-        Ok(self.event(run.next, records, trouble))
+        let (mut records, mut valid) = (records.into_iter().peekable(), Vec::new());
+        while let Some((record, stored)) = records.next() {
+            let holds = match &record {
+                Record::Revival(ack) => {
+                    records.peek().is_none_or(|(next, _)| next != &**ack) && has_its_copy(view, &stored, patience)?
+                }
+                _ => true,
+            };
+            valid.extend(holds.then_some(record));
+        }
+        Ok(self.event(run.next, valid, trouble))
     }
 
     fn failed(&self, reason: String) -> Event {
         self.event(self.from.1, Vec::new(), Some(reason))
     }
+}
+
+/// Whether the log has the copy that was appended together with this announcement.
+fn has_its_copy(view: &View, revival: &RecordView<'_>, patience: Patience) -> Result<bool, ReadError> {
+    let next = view.record_at(revival.physical_offset + revival.bytes.len() as i64, patience)?;
+    let copy = next.as_ref().and_then(|next| RecordView::parse(next, BodyCrc::Trust).ok());
+    Ok(copy.is_some_and(|copy| {
+        copy.store_timestamp == revival.store_timestamp
+            && topic_name::is_retry(copy.topic)
+            && copy.property(key::ORIGIN_GROUP).is_some()
+    }))
 }

@@ -183,7 +183,8 @@ impl Tenure {
         let attempts = lease.repeats.saturating_add((!checkpoint.is_suspended).into());
         copy.reconsume_times = copy.reconsume_times.saturating_add(attempts);
         let (writer, topic) = (self.writer(cx.turn), Arc::clone(&copy.topic));
-        let mut records: SmallVec<_> = smallvec![copy, writer.ack(stamp, &[lease.offset])];
+        let mut records: SmallVec<_> =
+            smallvec![writer.revival(stamp, lease.offset), copy, writer.ack(stamp, &[lease.offset])];
         if records::is_long(stamp) {
             records.extend(as_timer(cx.turn, writer.timed_ack(stamp, &[lease.offset])));
         }
@@ -201,7 +202,7 @@ impl Tenure {
     ) {
         let Some(queue) = self.leases.get(id).map(|checkpoint| checkpoint.stamp.queue.clone()) else { return };
         let Ok(appended) = result else { return self.show(id) };
-        let bytes = appended.physical.get(1).map_or(0, |ack| *ack - appended.physical[0]);
+        let bytes = appended.physical.get(2).map_or(0, |ack| *ack - appended.physical[1]);
         cx.stats.put(cx.turn.time.steady, topic, None, 1, bytes.unsigned_abs());
         cx.stats.revived(&queue.pair);
         self.leases.release(&queue, lease.offset);

@@ -58,7 +58,8 @@ impl Broker {
             "[[broker]]\nbrokerName = \"g\"\nstorePathRootDir = \"/g\"\nmaxMessageSize = 4096\nmessageDelayLevel = \"1s\"\n\
              enableControllerMode = true\ncontrollerAddr = {addresses:?}\ncontrollerHeartBeatTimeoutMills = {timeout}\n\
              allAckInSyncStateSet = {all_ack}\nminInSyncReplicas = {min_in_sync}\nflushDiskType = \"{flush}\"\n\
-             haMaxTimeSlaveNotCatchup = 1500\nhaSendHeartbeatInterval = 1000\nhaHousekeepingInterval = 3000\n"
+             haMaxTimeSlaveNotCatchup = 1500\nhaSendHeartbeatInterval = 1000\nhaHousekeepingInterval = 3000\n\
+             transactionTimeOut = 500\ntransactionCheckInterval = 1000\ntransactionCheckMax = 1000\n"
         );
         let mut config = configuration(&text).brokers.remove(0);
         // Small files, so that a run crosses several.
@@ -183,6 +184,7 @@ impl World {
                 let path = config.store.config_dir().join(file.file_name());
                 self.write(broker, path, Some(content), move |result| Event::Persisted { file, result });
             }
+            Action::Push { command, .. } => self.checked(&command),
             Action::Scan(scan) => {
                 let view = self.life(broker).machine.store.view();
                 self.on_disk(broker, move |_| Input::Event(scan.run(&view)));

@@ -13,6 +13,7 @@ mod brokers;
 mod bugs;
 mod controllers;
 mod faults;
+mod kinds;
 mod links;
 mod network;
 mod pops;
@@ -139,6 +140,18 @@ impl World {
             world.start_within(process, latest);
         }
         world
+    }
+
+    /// The world with this number among those in which nothing that was answered is taken back, with its faults to come, and its seed.
+    fn that_takes_nothing_back(number: u64) -> (World, u64) {
+        let is_strict = |draws: Draws| draws.is_sync && draws.all_ack;
+        let seed = (0..).filter(|seed| is_strict(Draws::new(&mut Chance::new(*seed)))).nth(number as usize).unwrap();
+        let mut world = World::new(seed, None, false);
+        // Times go from one master to the next by the wall clock.
+        world.processes.iter_mut().for_each(|process| process.rate = 1_000);
+        world.after(FAULTS_FROM, World::make_faults);
+        world.after(FAULTS_UNTIL, World::heal);
+        (world, seed)
     }
 
     fn run_until(&mut self, end: i64) {

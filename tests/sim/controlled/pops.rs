@@ -3,21 +3,15 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use super::{Draws, FAULTS_FROM, FAULTS_UNTIL, WHOLE_BY, World};
-use crate::disk::Chance;
+use super::{WHOLE_BY, World};
 use crate::pops::consumers::Consumers;
 use crate::pops::run_seeds;
 
 const SEEDS: u64 = 4;
 
 fn run(number: u64) -> Result<Consumers, String> {
-    let is_strict = |draws: Draws| draws.is_sync && draws.all_ack;
-    let seed = (0..).filter(|seed| is_strict(Draws::new(&mut Chance::new(*seed)))).nth(number as usize).unwrap();
-    let (mut world, mut consumers) = (World::new(seed, None, false), Consumers::new(seed, None));
-    // Invisible times go from one master to the next by the wall clock.
-    world.processes.iter_mut().for_each(|process| process.rate = 1_000);
-    world.after(FAULTS_FROM, World::make_faults);
-    world.after(FAULTS_UNTIL, World::heal);
+    let (mut world, seed) = World::that_takes_nothing_back(number);
+    let mut consumers = Consumers::new(seed, None);
     let answers = Rc::new(RefCell::new(Vec::new()));
     while world.now < WHOLE_BY && (world.is_faulty() || consumers.check_done().is_err()) {
         for master in world.masters(0) {

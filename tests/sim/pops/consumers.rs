@@ -190,7 +190,7 @@ impl Consumers {
 
     pub fn answered(&mut self, purpose: Purpose, answer: &Command, now: Millis) -> Result<(), String> {
         match purpose {
-            Purpose::Pop(topic) if answer.code == response::SUCCESS => return self.popped(topic, answer),
+            Purpose::Pop(topic) if answer.code == response::SUCCESS => return self.popped(topic, answer, now),
             Purpose::Hide(delivery, _) if answer.code == response::NO_MESSAGE && self.answers_hold => {
                 if self.current(&delivery, now).is_some() {
                     return Err(format!("the handle of message {} is refused: {}", delivery.number, delivery.handle));
@@ -210,7 +210,7 @@ impl Consumers {
         Ok(())
     }
 
-    fn popped(&mut self, topic: &'static str, answer: &Command) -> Result<(), String> {
+    fn popped(&mut self, topic: &'static str, answer: &Command, now: Millis) -> Result<(), String> {
         let receipts = Receipts::read(&PopResponse::decode(&answer.ext).unwrap(), "b").unwrap();
         for record in records(&answer.body.to_bytes(), BodyCrc::Check).map(Result::unwrap) {
             let own = record.property("POP_CK").map(|text| Handle::parse(text).unwrap());
@@ -236,7 +236,9 @@ impl Consumers {
             }
             self.came_again += usize::from(message.pop_time.0 > 0);
             (message.pop_time, message.handle) = (handle.pop_time, handle.to_string());
-            message.hidden_until = handle.pop_time.plus(handle.invisible_time * CERTAIN_PERCENT / 100);
+            // A master that has waited for its slaves in vain answers when the time is over, and has promised nothing.
+            let until = handle.pop_time.plus(handle.invisible_time * CERTAIN_PERCENT / 100);
+            message.hidden_until = if now < until { until } else { handle.pop_time };
             self.in_hand.push(Delivery { number, topic, handle: handle.to_string() });
         }
         Ok(())

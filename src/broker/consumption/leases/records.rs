@@ -27,6 +27,7 @@ mod tag {
     pub const LONG_CHECKPOINT: &str = "longCk";
     pub const ORDERED_CHECKPOINT: &str = "orderCk";
     pub const RESET: &str = "reset";
+    pub const REVIVAL: &str = "revival";
 }
 
 /// A checkpoint with a longer invisible time has a twin in a timer.
@@ -91,7 +92,14 @@ impl Writer<'_> {
         self.ack_at(stamp, offsets, self.now)
     }
 
-    /// The same for a timer, which fires after that of the checkpoint however late that one is.
+    /// Stands right before the copy of a message for the retry topic, whose ack follows it: a log may end between those two.
+    #[must_use]
+    pub fn revival(&self, stamp: &Stamp, offset: QueueOffset) -> NewMessage {
+        let body = ReviveBody { acked: Some(offset.0), ..self.key_of(stamp) };
+        self.message(stamp.revive_queue, tag::REVIVAL, &body, self.now)
+    }
+
+    /// An ack for a timer, which fires after that of the checkpoint however late that one is.
     #[must_use]
     pub fn timed_ack(&self, stamp: &Stamp, offsets: &[QueueOffset]) -> NewMessage {
         self.ack_at(stamp, offsets, stamp.visible_at().max(self.now.plus(ACK_DELAY_MILLIS)))
@@ -183,6 +191,8 @@ pub enum Record {
         /// Which.
         offsets: Vec<QueueOffset>,
     },
+    /// See [`Writer::revival`]: this ack holds if the next record of the log is the copy.
+    Revival(Box<Record>),
     /// See [`Writer::reset`].
     Reset(GroupQueue),
 }
@@ -215,7 +225,10 @@ impl Record {
         let (queue, pop_time) = (GroupQueue { pair, id: QueueId(body.queue) }, Millis(body.pop_time));
         match record.property(key::TAGS).unwrap_or_default() {
             tag::RESET => Ok(Record::Reset(queue)),
-            tag::ACK => Ok(Record::Ack { queue, pop_time, offsets: body.acked.into_iter().map(QueueOffset).collect() }),
+            tag @ (tag::ACK | tag::REVIVAL) => {
+                let ack = Record::Ack { queue, pop_time, offsets: body.acked.into_iter().map(QueueOffset).collect() };
+                Ok(if tag == tag::ACK { ack } else { Record::Revival(Box::new(ack)) })
+            }
             tag::BATCH_ACK => {
                 Ok(Record::Ack { queue, pop_time, offsets: body.all_acked.into_iter().map(QueueOffset).collect() })
             }

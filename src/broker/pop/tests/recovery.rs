@@ -1,6 +1,8 @@
 use super::*;
 use crate::broker::pop::journal::REPLAYED_RECORDS;
+use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::topic_name::REVIVE_GROUP;
+use crate::store::Patience;
 
 #[test]
 fn a_restart_knows_what_is_finished_what_is_hidden_and_whose_handles_count() {
@@ -17,6 +19,29 @@ fn a_restart_knows_what_is_finished_what_is_hidden_and_whose_handles_count() {
         rest.iter().chain([&got[1]]).for_each(|got| ack(bench, got));
         wait(bench, 2 * INVISIBLE);
         assert_eq!(shown(&pop(bench, &[])), "left'");
+    }
+}
+
+#[test]
+fn a_message_comes_again_once_wherever_the_log_ends_within_its_revival() {
+    let master = &mut broker("", &["a"]);
+    assert_eq!(shown(&pop(master, &[])), "a");
+    wait(master, INVISIBLE + 500);
+    // The message, its checkpoint, and the three records of the revival.
+    for records in 2..=5 {
+        let (next, mut at) = (&mut broker("", &[]), PhysicalOffset(0));
+        next.machine.core.catalogue.topics.ensure(next.now.wall, "%RETRY%g_t", 1, false, 0);
+        next.machine.store.follow_master();
+        for _ in 0..records {
+            let record = master.machine.store.view().record_at(at, Patience::MayBlock).unwrap().unwrap();
+            at = next.machine.store.append_raw(at, record, next.now.wall).unwrap();
+        }
+        next.pass(1);
+        assert!(next.machine.store.lead());
+        next.produce("t", 1, "b", "");
+        restart(next, false);
+        wait(next, 3 * INVISIBLE);
+        assert_eq!(next.machine.store.view().queue_range("%RETRY%g_t", QueueId(0)).max.0, 1, "{records} records");
     }
 }
 
