@@ -145,6 +145,8 @@ impl Core {
             }
             Incoming::Cut { to, .. } => {
                 self.leadership.log.epoch_log.cut(to);
+                // What a slave has given out may be other messages than its master has at these offsets.
+                self.pops.end_tenure(&self.turn, actions);
                 self.consumption.offsets.hold_log_to(self.consumption.offsets.position().min(Some(to)));
             }
         }

@@ -68,7 +68,10 @@ impl Tenure {
     /// An ack that comes twice or too late is no error, as in Java.
     fn acknowledge(&mut self, named: &Stamp, offset: QueueOffset, cx: &mut Context<'_>) -> Result<(), Error> {
         match self.leases.find(&named.queue, offset) {
-            Some((.., lease)) if lease.since <= named.pop_time => self.finish(&named.queue, offset, cx),
+            Some((.., lease)) if lease.since <= named.pop_time => {
+                self.note_ack(&named.queue, offset);
+                self.finish(&named.queue, offset, cx);
+            }
             Some(_) => return Ok(()),
             None => check_message(&named.queue, offset, cx)?,
         }
@@ -82,7 +85,6 @@ impl Tenure {
             tenure.leases.cursor(queue).map(|cursor| (cursor.is_blocked(), is_saturated(cursor, &cx.turn.config.pop)))
         };
         let before = obstacles(self);
-        self.note_ack(queue, offset);
         self.release(queue, offset);
         if before != Some((false, false)) && obstacles(self) != before {
             self.polls.wake_reader_of(&queue.pair);

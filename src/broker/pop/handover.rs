@@ -10,6 +10,7 @@ use super::tenure::Tenure;
 use super::{Context, Pops};
 use crate::broker::consumption::leases::records::Record;
 use crate::broker::consumption::leases::{Checkpoint, GroupQueue, Stamp};
+use crate::broker::consumption::offsets::ConsumerOffsets;
 use crate::broker::turn::Turn;
 use crate::protocol::ids::{Millis, QueueOffset};
 use crate::protocol::record::{self, BodyCrc};
@@ -19,6 +20,14 @@ const HANDED_BYTES_MAX: usize = 8 << 20;
 
 /// Acks that it keeps for that, of messages that its master had given out.
 const ACKS_MAX: usize = 10_000;
+
+/// A record of a slave.
+#[derive(Debug)]
+pub(super) struct Handed {
+    record: Record,
+    /// Of a checkpoint: its group's committed offset at that slave, once the slave has said it.
+    committed: Option<QueueOffset>,
+}
 
 impl Pops {
     /// The records of a slave that acts; empty when there are none, or too many.
@@ -39,10 +48,20 @@ impl Pops {
     pub fn take_over(&mut self, address: &str, records: &[u8], turn: &Turn) -> Result<(), String> {
         let read = record::records(records, BodyCrc::Check).map(|stored| {
             let stored = stored.map_err(|error| error.to_string())?;
-            Record::read(&stored, &turn.identity.name, turn.time).map_err(|error| error.to_string())
+            let record = Record::read(&stored, &turn.identity.name, turn.time).map_err(|error| error.to_string())?;
+            Ok(Handed { record, committed: None })
         });
-        self.handed.insert(address.to_owned(), read.collect::<Result<_, _>>()?);
+        self.handed.insert(address.to_owned(), read.collect::<Result<_, String>>()?);
         Ok(())
+    }
+
+    /// The offsets of that slave, which it tells afterwards.
+    pub fn note_offsets(&mut self, address: &str, offsets: &ConsumerOffsets) {
+        for Handed { record, committed } in self.handed.get_mut(address).into_iter().flatten() {
+            if let Record::Checkpoint { checkpoint, .. } = record {
+                *committed = offsets.committed(&checkpoint.stamp.queue.pair, checkpoint.stamp.queue.id);
+            }
+        }
     }
 }
 
@@ -73,9 +92,15 @@ impl Tenure {
     }
 
     /// Does what the slave would have written.
-    pub fn inherit(&mut self, record: Record, cx: &mut Context<'_>) {
+    pub fn inherit(&mut self, Handed { record, committed }: Handed, cx: &mut Context<'_>) {
         match record {
-            Record::Checkpoint { checkpoint, next: Some(next) } => self.inherit_checkpoint(*checkpoint, next, cx),
+            Record::Checkpoint { checkpoint, next: Some(next) } => {
+                // A group that stands further back here was reset or deleted, and the slave has not heard of it.
+                let GroupQueue { pair, id } = &checkpoint.stamp.queue;
+                if committed.is_some() && cx.consumption.offsets.committed(pair, *id) >= committed {
+                    self.inherit_checkpoint(*checkpoint, next, cx);
+                }
+            }
             Record::Ack { queue, pop_time, offsets } => {
                 for offset in offsets {
                     if self.pop_time_of(&queue, offset).is_some_and(|known| known <= pop_time) {
@@ -101,6 +126,8 @@ impl Tenure {
             checkpoint.stamp.revive_queue = OWN_QUEUE;
             self.lease(Checkpoint { acks_until: None, ..checkpoint });
         }
+        // No offset is committed before the next round: a further checkpoint may have earlier messages.
+        self.commits.copied(self.leases.cursor_mut(&queue), cx.turn.view.log_range().0);
         self.moved(&queue, cx);
     }
 

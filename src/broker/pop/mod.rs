@@ -37,7 +37,6 @@ use std::sync::Arc;
 use super::action::{Action, RequestId};
 use super::catalogue::Catalogue;
 use super::consumption::Consumption;
-use super::consumption::leases::records::Record;
 use super::consumption::leases::{CheckpointId, GroupQueue, Lease, Leases, order_file};
 use super::consumption::offsets::TopicGroup;
 use super::core::Client;
@@ -67,7 +66,7 @@ pub struct Pops {
     /// `consumerOrderInfo.json`, until a tenure has taken it over.
     order_file: Option<Vec<u8>>,
     /// What slaves have handed over, by their addresses, for as long.
-    handed: OrderedMap<String, Vec<Record>>,
+    handed: OrderedMap<String, Vec<handover::Handed>>,
 }
 
 impl Pops {

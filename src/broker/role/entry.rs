@@ -244,6 +244,7 @@ impl Core {
                 let offsets = ConsumerOffsets::from_json(&answer.body.to_bytes()).map_err(|error| error.to_string())?;
                 let topics = &self.catalogue.topics;
                 let version = *offsets.version();
+                self.pops.note_offsets(&self.leadership.part.asked, &offsets);
                 let raised = self.consumption.offsets.raise(now, offsets, |topic| topics.get(topic).is_some());
                 tracing::info!(broker = %self.turn.identity, raised, ?version, "took consumer offsets of a slave over");
                 // It gets offsets sooner than bytes.

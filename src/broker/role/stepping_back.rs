@@ -28,7 +28,7 @@ pub(super) struct SteppedBack {
 impl Core {
     /// `own::STEP_BACK`. A slave that does not act heeds it too: it might begin to before its master has registered.
     pub(in crate::broker) fn step_back(&mut self, actions: &mut Vec<Action>) -> Result<Command, Error> {
-        if !self.turn.is_slave() {
+        if !self.turn.is_slave() || !self.turn.config.group.acting_master || self.turn.config.is_elected() {
             return Ok(ok());
         }
         let (now, stepped_back) = (self.turn.time.steady, &mut self.leadership.part.stepped_back);

@@ -3,7 +3,7 @@ use crate::broker::event::Event;
 use crate::broker::group::Members;
 use crate::config::Role;
 use crate::protocol::codes::own;
-use crate::protocol::ids::BrokerId;
+use crate::protocol::ids::{BrokerId, QueueOffset};
 
 /// The broker is a slave with the log that it has; its master is there, or is not.
 fn as_slave(bench: &mut Bench, members: &[i64]) {
@@ -36,12 +36,18 @@ fn a_slave_goes_on_for_its_master_which_comes_back_to_what_is_left() {
 
 /// The slave steps back, and its master begins with the slave's offsets and with what that hands over.
 fn master_is_back(bench: &mut Bench) {
+    master_joins(bench);
+    bench.pass(1);
+}
+
+/// The same, before it serves.
+fn master_joins(bench: &mut Bench) {
     let handed = bench.ask(own::STEP_BACK, &[], "").body.to_bytes();
     assert_eq!(answer(bench, request::POP_MESSAGE, &[]).code, 14);
     forget(bench, true);
-    let Core { pops, turn, .. } = &mut bench.machine.core;
+    let Core { pops, turn, consumption, .. } = &mut bench.machine.core;
     pops.take_over("slave", &handed, turn).unwrap();
-    bench.pass(1);
+    pops.note_offsets("slave", &consumption.offsets);
 }
 
 #[test]
@@ -80,6 +86,28 @@ fn an_ordered_queue_stays_blocked_at_the_master() {
     assert_eq!(shown(&pop(bench, &[ordered])), "");
     ack(bench, &there[0]);
     assert_eq!(shown(&pop(bench, &[ordered])), "c");
+}
+
+#[test]
+fn no_offset_passes_an_ordered_message_that_is_handed_over_behind_a_later_one() {
+    let (bench, ordered) = (&mut broker("enableSlaveActingMaster = true", &["a", "b"]), ("order", "true"));
+    as_slave(bench, &[1]);
+    let there = pop(bench, &[ordered]);
+    assert_eq!(hide(bench, &there[0], INVISIBLE, &[]), 0);
+    master_is_back(bench);
+    wait(bench, 2 * INVISIBLE);
+    assert_eq!(committed(bench), Some(0));
+}
+
+#[test]
+fn a_reset_that_the_slave_has_missed_holds() {
+    let bench = &mut broker("enableSlaveActingMaster = true", &["a", "b", "c"]);
+    as_slave(bench, &[1]);
+    pop(bench, &[])[..2].iter().for_each(|got| ack(bench, got));
+    master_joins(bench);
+    bench.machine.core.consumption.offsets.commit(bench.now.wall, "t", "g", QueueId(0), QueueOffset(0));
+    bench.pass(1);
+    assert_eq!(shown(&pop(bench, &[])), "a b c");
 }
 
 #[test]

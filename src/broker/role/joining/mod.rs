@@ -32,6 +32,8 @@ use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset};
 const RETRY_MILLIS: i64 = 1_000;
 /// A log that does not grow so often in a row is not waited for.
 const STALLS_MAX: u32 = 3;
+/// A slave is told to step back so often at most: while its master keeps failing to join, it is to serve.
+const STEP_BACKS_MAX: u32 = 10;
 /// A member that was told where the log is has this long to connect; a Java slave looks every 5 s.
 const LINK_MILLIS: i64 = 10_000;
 
@@ -146,6 +148,8 @@ pub struct Joining {
     failed_last: Option<BrokerId>,
     /// How often in a row the log of a member did not grow.
     stalls: OrderedMap<BrokerId, u32>,
+    /// How often each was told to step back.
+    step_backs: OrderedMap<BrokerId, u32>,
 }
 
 impl Joining {
@@ -169,6 +173,7 @@ impl Joining {
             failed: BTreeSet::new(),
             failed_last: None,
             stalls: OrderedMap::new(),
+            step_backs: OrderedMap::new(),
         }
     }
 
@@ -366,7 +371,12 @@ impl Joining {
             }
             (Ok(_), Stage::Topics) => self.current = Some((member, Stage::Groups)),
             // Without NameServers that name the members nobody acts.
-            (Ok(_), Stage::Groups) if !self.awaited.unnamed => self.current = Some((member, Stage::StepBack)),
+            (Ok(_), Stage::Groups)
+                if !self.awaited.unnamed && self.step_backs.get(&member) != Some(&STEP_BACKS_MAX) =>
+            {
+                *self.step_backs.entry(member).or_default() += 1;
+                self.current = Some((member, Stage::StepBack));
+            }
             (Ok(_), Stage::Groups | Stage::StepBack) => self.current = Some((member, Stage::DelayOffsets)),
             (Ok(_), Stage::DelayOffsets) if self.has_timers => self.current = Some((member, Stage::Timers)),
             (Ok(_), Stage::DelayOffsets | Stage::Timers) => self.current = Some((member, Stage::ConsumerOffsets)),

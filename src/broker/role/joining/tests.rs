@@ -76,6 +76,23 @@ fn a_master_takes_over_what_each_slave_has() {
 }
 
 #[test]
+fn a_master_that_keeps_failing_lets_its_slave_go_on() {
+    let (mut joining, known, mut told) = (Joining::new(BrokerId::MASTER, Awaited::default()), members(&[0, 1]), 0);
+    for now in (0..500).map(|second| Moment(1_000 * second)) {
+        match joining.step(now, Some(&known), PhysicalOffset(100), |_, _| true) {
+            Step::Lead => joining.leads(),
+            Step::Ask { question: Question::ConsumerOffsets, .. } => joining.answered(now, Err("late".to_owned())),
+            Step::Ask { question, .. } => {
+                told += u32::from(question == Question::StepBack);
+                joining.answered(now, Ok(None));
+            }
+            step => panic!("{step:?}"),
+        }
+    }
+    assert_eq!(told, STEP_BACKS_MAX);
+}
+
+#[test]
 fn a_slave_waits_for_its_master_alone() {
     check(
         2,
