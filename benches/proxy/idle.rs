@@ -64,16 +64,17 @@ pub fn measure(program: &Path, clients: u32, is_tls: bool, are_consumers: bool) 
     })
 }
 
-async fn http2(socket: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> SendRequest<Bytes> {
+pub async fn http2(socket: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> SendRequest<Bytes> {
     let (calls, connection) = h2::client::handshake(socket).await.unwrap();
     tokio::spawn(connection);
     calls
 }
 
-type Call = (SendStream<Bytes>, RecvStream);
+pub type Call = (SendStream<Bytes>, RecvStream);
 
 /// Settings and heartbeats; returns the streams that stay open.
 async fn introduce(mut calls: SendRequest<Bytes>, number: u32, is_consumer: bool) -> Vec<Call> {
+    let long_id = |beat: u32| format!("{beat:X>720}");
     let topic = || api::Resource::from("grpc");
     let group = || is_consumer.then(|| format!("idle-{}", number / GROUP_MEMBERS).as_str().into());
     let (client_type, pub_sub) = if is_consumer {
@@ -86,10 +87,16 @@ async fn introduce(mut calls: SendRequest<Bytes>, number: u32, is_consumer: bool
     };
     let settings = api::Settings { client_type: Some(client_type), pub_sub: Some(pub_sub), ..Default::default() };
     let command = api::TelemetryCommand { status: None, command: Some(telemetry_command::Command::Settings(settings)) };
-    let mut open = vec![call(&mut calls, "Telemetry", (number, 0), &command).await];
+    let mut open = vec![call(&mut calls, "Telemetry", (number, &long_id(0)), &command).await];
     for beat in 1..=HEARTBEATS {
         drop(
-            call(&mut calls, "Heartbeat", (number, beat), &api::HeartbeatRequest { group: group(), client_type }).await,
+            call(
+                &mut calls,
+                "Heartbeat",
+                (number, &long_id(beat)),
+                &api::HeartbeatRequest { group: group(), client_type },
+            )
+            .await,
         );
     }
     if is_consumer {
@@ -101,21 +108,22 @@ async fn introduce(mut calls: SendRequest<Bytes>, number: u32, is_consumer: bool
             auto_renew: true,
             ..Default::default()
         };
-        open.push(call(&mut calls, "ReceiveMessage", (number, 0), &poll).await);
+        open.push(call(&mut calls, "ReceiveMessage", (number, &long_id(0)), &poll).await);
     }
     open
 }
 
-async fn call(
+/// Of the client with this number; its first response must say OK.
+pub async fn call(
     calls: &mut SendRequest<Bytes>,
     method: &str,
-    (number, beat): (u32, u32),
+    (number, request_id): (u32, &str),
     message: &impl Message,
 ) -> Call {
     let head = http::Request::post(format!("http://proxy.test/apache.rocketmq.v2.MessagingService/{method}"))
         .header("content-type", "application/grpc")
         .header("x-mq-language", "JAVA")
-        .header("x-mq-request-id", format!("{beat:X>720}"))
+        .header("x-mq-request-id", request_id)
         .header("x-mq-client-id", format!("idle@{number}"));
     std::future::poll_fn(|context| calls.poll_ready(context)).await.unwrap();
     let (response, mut requests) = calls.send_request(head.body(()).unwrap(), false).unwrap();

@@ -19,6 +19,7 @@
 #[path = "../harness/mod.rs"]
 mod harness;
 mod idle;
+mod light;
 mod load;
 mod server;
 #[path = "../../examples/support/mod.rs"]
@@ -73,6 +74,8 @@ struct Sample {
     load_average: f64,
     send: Measured,
     paced: Measured,
+    /// The same by a client of this bench.
+    light: Measured,
     receive: Measured,
     direct: Measured,
     /// Java's Proxy forwards no remoting in local mode.
@@ -83,10 +86,11 @@ struct Sample {
 const SEND: &str = "gRPC: CPU of a send";
 const RECEIVE: &str = "gRPC: CPU of a message received and acknowledged";
 const P99: &str = "gRPC: p99 at 1,000 sends/s";
+const LIGHT_P99: &str = "gRPC: p99 at 1,000 sends/s of a light client";
 const DIRECT: &str = "remoting to the broker: CPU of a send";
 
 /// Figures, and the most that each is to be of Java's.
-const GOALS: [(&str, f64); 3] = [(SEND, 0.2), (RECEIVE, 0.2), (P99, 0.25)];
+const GOALS: [(&str, f64); 4] = [(SEND, 0.2), (RECEIVE, 0.2), (P99, 0.25), (LIGHT_P99, 0.25)];
 
 const FIGURES: &[Figure<Sample, Option<f64>>] = &[
     (SEND, "us", |sample| sample.send.cpu_micros),
@@ -94,6 +98,8 @@ const FIGURES: &[Figure<Sample, Option<f64>>] = &[
     ("gRPC: sends", "1/s", |sample| Some(sample.send.rate)),
     ("gRPC: p50 at 1,000 sends/s", "ms", |sample| Some(sample.paced.p50_millis)),
     (P99, "ms", |sample| Some(sample.paced.p99_millis)),
+    ("gRPC: p50 at 1,000 sends/s of a light client", "ms", |sample| Some(sample.light.p50_millis)),
+    (LIGHT_P99, "ms", |sample| Some(sample.light.p99_millis)),
     (DIRECT, "us", |sample| sample.direct.cpu_micros),
     ("remoting through the Proxy: CPU of a send", "us", |sample| sample.forwarded.as_ref()?.cpu_micros),
     ("resident memory afterwards", "MiB", |sample| Some(sample.memory_mib)),
@@ -138,6 +144,7 @@ fn compare(arguments: &Arguments) -> Vec<Sample> {
         load_average: machine::load_average(),
         send: client.run(server, "send", &server.grpc, seconds, 0),
         paced: client.run(server, "send", &server.grpc, seconds, RATE),
+        light: light::send(server, seconds, RATE),
         receive: client.run(server, "receive", &server.grpc, seconds, 0),
         direct: client.run(server, "remoting", &server.namesrv, seconds / 2.0, 0),
         forwarded: (server.kind == Kind::Ours)
@@ -184,7 +191,7 @@ const COMPARED: &str = "
 
 A Proxy and one broker in one process, ours and Java 5.5.0's in local mode, in turns while the other is stopped. The stock Java clients run on the same machine:
 16 threads that each wait for their answer, 1 KiB, plaintext, 32 messages a receive and one an ack. CPU is that of the whole server
-for one message; latency counts from when a send was due and includes the client's own time. Medians of the rounds.
+for one message; latency counts from when a send was due and includes the client's own time. The light client is the bench's own, on bare HTTP/2. Medians of the rounds.
 
 ";
 

@@ -1,12 +1,14 @@
 //! The part of a connection that everybody may hold: its handle, what waits to be written, who waits for an answer.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::Waker;
 use std::time::Duration;
+
+use hashbrown::HashMap;
 
 use super::budget::Portion;
 use super::outbound::Wire;

@@ -3,18 +3,13 @@
 //!
 //! No length on the wire changes. Decoded, the value is no longer than before, so HPACK's table keeps all that the client thinks it has.
 
-use std::io::{self, IoSlice};
-use std::pin::Pin;
-use std::task::{Context, Poll};
-
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-
+use super::pings::{self, Ping};
 use super::sieve::{self, HEAD_BYTES, HEADERS, PADDED, PRIORITY, PRIORITY_BYTES};
-use crate::env::Stream;
 
 // RFC 9113.
 const PREFACE_BYTES: usize = 24;
 const CONTINUATION: u8 = 9;
+const END_HEADERS: u8 = 0x04;
 
 const NAME: &[u8] = b":authority";
 
@@ -56,12 +51,17 @@ impl Default for Mask {
 }
 
 impl Mask {
-    /// As [`Mask::apply`], and headers that nobody reads are taken out. Returns how many bytes are left: some, unless there were none.
-    pub fn sift(&mut self, bytes: &mut [u8]) -> usize {
+    /// As [`Mask::apply`], and headers that nobody reads are taken out, as are the pings that somebody `holds`. Returns how many bytes are left.
+    pub fn sift(&mut self, bytes: &mut [u8], holds: &mut dyn FnMut(&Ping) -> bool) -> usize {
         let (mut read, mut kept) = (0, 0);
         while let rest @ [_, ..] = &mut bytes[read..] {
             let piece = rest.len().min(if self.left > 0 { self.left } else { HEAD_BYTES - self.filled });
-            let sifted = if self.left == 0 && self.filled == 0 { sieve::sift(rest) } else { None };
+            let sifted = match rest.first_chunk().filter(|_| self.is_between_frames() && rest.starts_with(&pings::HEAD))
+            {
+                Some(ping) if holds(ping) => Some((ping.len(), 0)),
+                _ if self.left == 0 && self.filled == 0 => sieve::sift(rest),
+                _ => None,
+            };
             let (before, after) = sifted.unwrap_or((piece, piece));
             self.apply(&mut rest[..after]);
             if kept < read {
@@ -70,6 +70,13 @@ impl Mask {
             (read, kept) = (read + before, kept + after);
         }
         kept
+    }
+
+    /// Whether any frame may come next.
+    #[must_use]
+    pub fn is_between_frames(&self) -> bool {
+        let [_, _, _, kind, flags, ..] = self.head;
+        self.left == 0 && self.filled == 0 && (!matches!(kind, HEADERS | CONTINUATION) || flags & END_HEADERS != 0)
     }
 
     /// Takes the next bytes of the connection.
@@ -162,48 +169,5 @@ impl Text {
             Text::Authority => Next::OfNoInterest,
             Text::OtherValue => Next::Field,
         }
-    }
-}
-
-/// A connection that is read through a [`Mask`].
-pub(super) struct Masked(pub(super) Stream, pub(super) Mask);
-
-impl AsyncRead for Masked {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let before = buffer.filled().len();
-        Pin::new(&mut self.0).poll_read(context, buffer).map_ok(|()| {
-            let kept = self.1.sift(&mut buffer.filled_mut()[before..]);
-            buffer.set_filled(before + kept);
-        })
-    }
-}
-
-impl AsyncWrite for Masked {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(context, bytes)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        slices: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write_vectored(context, slices)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.0.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(context)
     }
 }

@@ -175,7 +175,7 @@ impl Requests {
     }
 }
 
-pub(super) fn decode<M: Message + Default>(message: Bytes) -> Result<M, Failure> {
+fn decode<M: Message + Default>(message: Bytes) -> Result<M, Failure> {
     M::decode(message).map_err(|error| Failure::InvalidArgument(error.to_string()))
 }
 

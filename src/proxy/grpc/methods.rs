@@ -9,8 +9,9 @@ use futures_util::FutureExt;
 use h2::RecvStream;
 use h2::server::SendResponse;
 use http::Request;
+use prost::Message;
 
-use super::call::{REQUEST_MAX, SMALL, decode};
+use super::call::{REQUEST_MAX, SMALL};
 use super::frames::{fields, framed};
 use super::port::Peer;
 use super::{Call, Failure, Responses, health, reflection};
@@ -118,5 +119,8 @@ async fn read_send(call: &mut Call) -> Result<api::SendMessageRequest, Failure> 
             return Err(Failure::ResourceExhausted(reason));
         }
     }
-    decode(request)
+    // Left to itself the list would begin with room for four, which takes `malloc` much longer.
+    let mut send = api::SendMessageRequest { messages: Vec::with_capacity(1) };
+    send.merge(request).map_err(|error| Failure::InvalidArgument(error.to_string()))?;
+    Ok(send)
 }

@@ -4,6 +4,7 @@
 //! port: accepts, a task for each connection --> methods: its calls, in that task --> service, health, reflection
 //! wakes: which stay within it                   call: head, messages, trailers      frames: bytes <-> messages, pure
 //! authority: a header that h2 would refuse      sieve: headers that nobody reads
+//! wire: few reads and writes                    pings: those that come too often
 //! ```
 //!
 //! Invariants: nothing is allocated by a length that a client has only announced; what waits to be read or written is on its connection's
@@ -14,10 +15,12 @@ mod call;
 pub mod frames;
 mod health;
 mod methods;
+mod pings;
 mod port;
 mod reflection;
 mod sieve;
 mod wakes;
+mod wire;
 
 pub(super) use call::{Call, Caller, Failure, Responses};
 pub(super) use port::{accept, take_over};

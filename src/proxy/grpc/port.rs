@@ -15,10 +15,10 @@ use tokio::sync::Semaphore;
 use tokio::task::coop::unconstrained;
 use tokio::time::{sleep, timeout};
 
-use super::authority::{Mask, Masked};
 use super::methods;
 use super::wakes::coalesced;
-use crate::env::{Acceptor, Arrival, Stream, TaskKind};
+use super::wire::Wire;
+use crate::env::{Acceptor, Arrival, TaskKind};
 use crate::proxy::Shared;
 use crate::proxy::budget::Account;
 use crate::remoting;
@@ -85,22 +85,24 @@ async fn serve(shared: Arc<Shared>, Arrival { stream, place }: Arrival) {
         long_polls: Semaphore::new(calls as usize / 2),
         shared: Arc::clone(&shared),
     });
-    let Some(mut connection) = Box::pin(handshake(&shared, stream)).await else { return };
+    let wire = Wire::new(stream);
+    let Some(mut connection) = Box::pin(handshake(&shared, wire.clone())).await else { return };
     shared.metrics.connections.fetch_add(1, Relaxed);
     let mut calls = Calls::new();
-    if let Err(error) = coalesced(pin!(take_calls(&peer, &mut connection, &mut calls))).await {
-        tracing::debug!(remote = %peer.remote, %error, "gRPC connection failed");
+    match wire.corked(coalesced(pin!(take_calls(&peer, &mut connection, &mut calls)))).await {
+        Ok(Ok(())) => {}
+        failure => tracing::debug!(remote = %peer.remote, ?failure, "gRPC connection failed"),
     }
     shared.metrics.connections.fetch_sub(1, Relaxed);
-    drop((connection, place));
+    drop((connection, wire, place));
     // They may have messages to give back.
     while calls.next().await.is_some() {}
 }
 
 type Calls = FuturesUnordered<BoxFuture<'static, ()>>;
-type Connection = h2::server::Connection<Masked, Bytes>;
+type Connection = h2::server::Connection<Wire, Bytes>;
 
-async fn handshake(shared: &Shared, stream: Stream) -> Option<Box<Connection>> {
+async fn handshake(shared: &Shared, wire: Wire) -> Option<Box<Connection>> {
     let handshake = h2::server::Builder::new()
         .max_concurrent_streams(shared.options.calls_per_connection)
         // After a stall all of them may have been given up before one was looked at; by default 20 of those end the connection.
@@ -110,7 +112,7 @@ async fn handshake(shared: &Shared, stream: Stream) -> Option<Box<Connection>> {
         .max_header_list_size(HEADERS_MAX)
         // Each call has a new id and date, which would fill the table and keep 10 KiB of an idle connection.
         .header_table_size(0)
-        .handshake(Masked(stream, Mask::default()));
+        .handshake(wire);
     tokio::select! {
         () = shared.env.tasks.cancelled() => None,
         done = timeout(HANDSHAKE_PATIENCE, handshake) => done.ok()?.ok().map(Box::new),

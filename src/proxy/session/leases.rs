@@ -67,7 +67,10 @@ impl Leases {
     }
 
     pub(super) fn remove(&mut self, delivery: &Delivery<'_>) {
-        self.0.remove(&key(&delivery.receipt));
+        // A simple consumer has none.
+        if !self.0.is_empty() {
+            self.0.remove(&key(&delivery.receipt));
+        }
     }
 
     /// Forgets those that have run out, and returns those of which half a `term` is left, unless they are older than `longest`.

@@ -9,6 +9,18 @@ const POLLS: &str = "mqcontainer_proxy_long_polls";
 const HELD: &str = "mqcontainer_proxy_held_bytes";
 
 #[tokio::test]
+async fn pings_that_follow_each_other_are_all_answered() {
+    let cluster = Cluster::with_topic("NORMAL", "").await;
+    let socket = tokio::net::TcpStream::connect(cluster.client("c").await.address).await.unwrap();
+    let (_calls, mut connection) = h2::client::handshake(socket).await.unwrap();
+    let mut pings = connection.ping_pong().unwrap();
+    tokio::spawn(connection);
+    for _ in 0..4 {
+        tokio::time::timeout(crate::support::DEADLINE, pings.ping(h2::Ping::opaque())).await.unwrap().unwrap();
+    }
+}
+
+#[tokio::test]
 async fn polls_are_bounded_and_acks_pass_them() {
     let cluster = Cluster::with_topic("NORMAL", "grpcMaxConcurrentCallsPerConnection = 4\nlimits.long_polls = 3\ngrpcClientConsumerMaxLongPollingTimeoutMillis = \"1h\"").await;
     let (mut greedy, other) = (cluster.client("greedy").await, cluster.client("other").await);

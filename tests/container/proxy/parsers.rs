@@ -33,7 +33,7 @@ fn frame(kind: u8, flags: u8, payload: &[u8]) -> Vec<u8> {
 fn sifted<'b>(reads: impl IntoIterator<Item = &'b [u8]>) -> Vec<u8> {
     let mut mask = Mask::default();
     let reads = reads.into_iter().map(<[u8]>::to_vec).flat_map(|mut read| {
-        let kept = mask.sift(&mut read);
+        let kept = mask.sift(&mut read, &mut |_| false);
         assert_eq!(kept == 0, read.is_empty(), "nothing would be the end of the connection");
         read.into_iter().take(kept)
     });
@@ -51,6 +51,19 @@ fn connection(noise: &[u8], authority: &[&[u8]]) -> Vec<u8> {
 fn an_authority_may_go_on_in_a_further_frame() {
     let block = |first: &[u8], rest: &[u8]| [vec![1; 24], frame(1, 0, first), frame(9, 4, rest)].concat();
     assert_eq!(sifted([&block(b"\x41\x84ab", b"cd\x83")[..]]), block(b"\x41\x04xx", b"xx\x83"));
+}
+
+#[test]
+fn a_ping_is_held_only_where_one_may_stand() {
+    let ping = [&[0, 0, 8, 6, 0, 0, 0, 0, 0][..], &[7; 8]].concat();
+    let check = |before: Vec<u8>, is_held: bool| {
+        let mut read = [vec![1; 24], before, ping.clone()].concat();
+        assert_eq!(Mask::default().sift(&mut read, &mut |_| true), read.len() - if is_held { ping.len() } else { 0 });
+    };
+    check(frame(1, 4, b"\x83"), true);
+    check(frame(0, 0, &ping), true);
+    check(frame(1, 0, b"\x83"), false);
+    check(frame(0, 0, &ping)[..9].to_vec(), false);
 }
 
 proptest! {

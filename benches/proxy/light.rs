@@ -1,0 +1,50 @@
+//! Sends at a fixed rate by a client that takes next to no time itself, so that the latency is the server's.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use h2::client::SendRequest;
+use mqcontainer::proxy::api;
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+
+use crate::idle::{call, http2};
+use crate::load::Measured;
+use crate::server::Server;
+
+/// A latency counts from the tick at which its send begins, whatever is still under way.
+pub fn send(server: &Server, seconds: f64, rate: u32) -> Measured {
+    let (before, count) = (server.cpu(), (seconds * f64::from(rate)) as u32);
+    let mut latencies = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+        let socket = TcpStream::connect(&server.grpc).await.unwrap();
+        socket.set_nodelay(true).unwrap();
+        let (calls, mut sends) = (http2(socket).await, JoinSet::new());
+        // What a new connection costs is not counted.
+        send_one(calls.clone(), count).await;
+        let mut ticks = tokio::time::interval(Duration::from_secs(1) / rate);
+        for number in 0..count {
+            ticks.tick().await;
+            let (calls, began) = (calls.clone(), Instant::now());
+            sends.spawn(async move {
+                send_one(calls, number).await;
+                began.elapsed()
+            });
+        }
+        sends.join_all().await
+    });
+    latencies.sort();
+    let millis = |percent: usize| latencies[latencies.len() * percent / 100].as_secs_f64() * 1e3;
+    let cpu_micros = Some((server.cpu() - before).as_secs_f64() * 1e6 / f64::from(count));
+    Measured { rate: rate.into(), failed: 0.0, cpu_micros, p50_millis: millis(50), p99_millis: millis(99) }
+}
+
+/// To the topic that nobody reads.
+async fn send_one(mut calls: SendRequest<Bytes>, number: u32) {
+    let message_type = api::MessageType::Normal.into();
+    let system = api::SystemProperties { message_id: format!("{number:034}"), message_type, ..Default::default() };
+    let (topic, body) = (Some("remoting".into()), Bytes::from_static(&[0; 1024]));
+    let message = api::Message { topic, system_properties: Some(system), body, ..Default::default() };
+    let request = api::SendMessageRequest { messages: vec![message] };
+    let (_, mut responses) = call(&mut calls, "SendMessage", (0, ""), &request).await;
+    responses.trailers().await.unwrap();
+}

@@ -1,0 +1,156 @@
+//! The socket under `h2`, which by itself reads a few KiB at a time and writes each long frame and each answer to a ping alone.
+//!
+//! ```text
+//! socket --one read--> sieve, mask, pings --> h2 --> all that one poll of the task writes --one write--> socket
+//! ```
+
+use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, ready};
+
+use bytes::{Buf, Bytes, BytesMut};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use super::authority::Mask;
+use super::pings::Pings;
+use crate::env::Stream;
+use crate::proxy::locked;
+
+/// Bytes of one read, and from which on what is to be written does not wait for more.
+const BURST_BYTES: usize = 64 << 10;
+
+thread_local! {
+    /// One for all connections of a thread, so that an idle one keeps nothing.
+    static BURST: RefCell<Vec<u8>> = RefCell::new(vec![0; BURST_BYTES]);
+    /// The same for writing: it is lent to a connection until that has sent.
+    static SPARE: Cell<BytesMut> = Cell::default();
+}
+
+/// `h2` has one handle and the connection's task the other.
+#[derive(Clone)]
+pub(super) struct Wire(Arc<Mutex<Ends>>);
+
+struct Ends {
+    stream: Stream,
+    mask: Mask,
+    pings: Pings,
+    /// What `h2` had no room for.
+    unread: Bytes,
+    unwritten: BytesMut,
+    /// The task sends at the end of this poll.
+    is_corked: bool,
+    /// The socket has not taken all, or TLS still holds some.
+    is_stalled: bool,
+}
+
+impl Wire {
+    pub(super) fn new(stream: Stream) -> Wire {
+        let (mask, pings, unread, unwritten) = Default::default();
+        Wire(Arc::new(Mutex::new(Ends { stream, mask, pings, unread, unwritten, is_corked: false, is_stalled: false })))
+    }
+
+    /// Runs `future`, and sends what each poll of it has written in one piece.
+    pub(super) fn corked<F: Future + Unpin>(&self, mut future: F) -> impl Future<Output = io::Result<F::Output>> {
+        poll_fn(move |context| {
+            locked(&self.0).is_corked = true;
+            let polled = Pin::new(&mut future).poll(context);
+            let mut ends = locked(&self.0);
+            ends.is_corked = false;
+            // One that has stalled is left to `h2`, which may wait for it and flushes whenever the socket wakes the task.
+            if !ends.is_stalled {
+                let _rest_stalls = ends.poll_send(context)?;
+            }
+            polled.map(Ok)
+        })
+    }
+}
+
+impl Ends {
+    fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.is_stalled |= !self.unwritten.is_empty();
+        while !self.unwritten.is_empty() {
+            match ready!(Pin::new(&mut self.stream).poll_write(context, &self.unwritten))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                written if written == self.unwritten.len() => self.unwritten.clear(),
+                written => self.unwritten.advance(written),
+            }
+        }
+        if self.is_stalled {
+            SPARE.set(std::mem::take(&mut self.unwritten));
+            ready!(Pin::new(&mut self.stream).poll_flush(context))?;
+            self.is_stalled = false;
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Reads until something is left for `h2`, or the client has closed.
+    fn poll_burst(&mut self, context: &mut Context<'_>, burst: &mut [u8]) -> Poll<io::Result<usize>> {
+        loop {
+            if self.mask.is_between_frames()
+                && let Some(ping) = self.pings.due(context)
+            {
+                burst[..ping.len()].copy_from_slice(&ping);
+                return Poll::Ready(Ok(ping.len()));
+            }
+            let mut read = ReadBuf::new(burst);
+            ready!(Pin::new(&mut self.stream).poll_read(context, &mut read))?;
+            let read = read.filled_mut();
+            let kept = self.mask.sift(read, &mut |ping| self.pings.holds(ping));
+            if kept > 0 || read.is_empty() {
+                return Poll::Ready(Ok(kept));
+            }
+        }
+    }
+}
+
+impl AsyncRead for Wire {
+    fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let ends = &mut *locked(&self.0);
+        if !ends.unread.is_empty() {
+            let given = ends.unread.len().min(buffer.remaining());
+            buffer.put_slice(&ends.unread.split_to(given));
+            return Poll::Ready(Ok(()));
+        }
+        BURST.with_borrow_mut(|burst| {
+            let kept = ready!(ends.poll_burst(context, burst))?;
+            let (given, left) = burst[..kept].split_at(kept.min(buffer.remaining()));
+            buffer.put_slice(given);
+            ends.unread = Bytes::copy_from_slice(left);
+            Poll::Ready(Ok(()))
+        })
+    }
+}
+
+impl AsyncWrite for Wire {
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let mut ends = locked(&self.0);
+        if ends.is_stalled || ends.unwritten.len() >= BURST_BYTES {
+            ready!(ends.poll_send(context))?;
+        }
+        let taken = bytes.len().min(BURST_BYTES);
+        if ends.unwritten.capacity() == 0 {
+            ends.unwritten = SPARE.take();
+        }
+        ends.unwritten.extend_from_slice(&bytes[..taken]);
+        Poll::Ready(Ok(taken))
+    }
+
+    /// Then `h2` copies only the shortest messages into a buffer of its own, which an idle connection would keep.
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let mut ends = locked(&self.0);
+        if ends.is_corked && !ends.is_stalled { Poll::Ready(Ok(())) } else { ends.poll_send(context) }
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let mut ends = locked(&self.0);
+        ready!(ends.poll_send(context))?;
+        Pin::new(&mut ends.stream).poll_shutdown(context)
+    }
+}
