@@ -18,6 +18,7 @@ public class First {
     private static void send() throws Exception {
         DefaultMQProducer producer = new DefaultMQProducer("producers");
         producer.setNamesrvAddr(NAMESRV);
+        producer.setSendMsgTimeout(30_000); // the first send includes the start of a cold virtual machine
         producer.start();
         try {
             for (int i = 0; i < MESSAGES; i++) {

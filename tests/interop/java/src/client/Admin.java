@@ -124,6 +124,8 @@ final class Admin {
         String topic = env.topic("delete", 2);
         env.sendMany(topic, "x", 4);
         env.admin.deleteTopicInBroker(new TreeSet<>(env.masters().values()), topic);
+        // A registration that still has the topic would bring its route back. They go one by one, so it has arrived when a later one has.
+        env.topic("after-delete", 1);
         Compat.deleteTopicInNameServer(env.admin, env.shared.namesrv, topic);
         env.eventually("route gone", 60, () -> {
             try {

@@ -47,7 +47,7 @@ final class Delay {
         env.eventually("consumer reads", 60, () -> arrived.size() == 4);
         long[] levels = levels(env);
         Map<String, Long> due = new ConcurrentHashMap<>();
-        // The rounds are a level apart, so a machine that stands still once does not make all of them late.
+        // One round comes after the other, so a machine that stands still once does not make all of them late.
         List<Integer> rounds = List.of(0, 1, 2, 3);
         for (int round : rounds) {
             for (int level = 1; level <= 3; level++) {
@@ -56,7 +56,7 @@ final class Delay {
                 due.put(round + ":" + level, System.currentTimeMillis() + levels[level - 1]);
                 env.producer.send(message);
             }
-            env.eventually("the first of round " + round, 60, () -> arrived.containsKey(round + ":1"));
+            env.eventually("the last of round " + round, 60, () -> arrived.containsKey(round + ":3"));
         }
         env.eventually("all delayed messages", 60, () -> arrived.keySet().containsAll(due.keySet()));
         for (int level : List.of(1, 2, 3)) {
