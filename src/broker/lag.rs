@@ -1,7 +1,6 @@
 //! How far consumer groups are behind (Java: `ConsumerLagCalculator`), beside the owner task: it says how far they have come, the store's view
 //! what there is.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::ordered::OrderedMap;
@@ -128,8 +127,8 @@ impl Consumed {
 /// Which pairs of topic and group have series of their own. One that has a place keeps it for as long as it is there.
 #[derive(Debug, Default)]
 pub(super) struct Places {
-    taken: BTreeSet<TopicGroup>,
-    seen: BTreeSet<TopicGroup>,
+    taken: OrderedMap<TopicGroup, ()>,
+    seen: OrderedMap<TopicGroup, ()>,
 }
 
 /// The lags of one look at all groups.
@@ -151,9 +150,9 @@ impl<'a> Lags<'a> {
         let pair = TopicGroup { topic: Arc::clone(&lag.topic), group: Arc::clone(&lag.group) };
         let Places { taken, seen } = &mut *self.places;
         let is_wanted = has_room || lag.lag_messages > 0;
-        if taken.contains(&pair) || is_wanted && taken.len() < PAIRS_SHOWN_MAX {
-            taken.insert(pair.clone());
-            seen.insert(pair);
+        if taken.contains_key(&pair) || is_wanted && taken.len() < PAIRS_SHOWN_MAX {
+            taken.insert(pair.clone(), ());
+            seen.insert(pair, ());
             self.own.push(lag);
             return;
         }

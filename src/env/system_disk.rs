@@ -1,6 +1,5 @@
 //! The real file system.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, Read, Write};
 use std::os::fd::OwnedFd;
@@ -402,7 +401,7 @@ fn folder_of(path: &Path) -> io::Result<&Path> {
 /// The lock files that this process holds, by device and inode. POSIX locks do not exclude their own process, and closing any opening of the file
 /// gives them back: so whoever finds the file here must not even open it. The lock on the folder does not see two folders with one file,
 /// as a copy made of hard links has it.
-static HELD: LazyLock<Mutex<BTreeSet<(u64, u64)>>> = LazyLock::new(Mutex::default);
+static HELD: LazyLock<Mutex<Vec<(u64, u64)>>> = LazyLock::new(Mutex::default);
 
 struct HeldHere {
     file: (u64, u64),
@@ -413,16 +412,17 @@ impl HeldHere {
         let found = fs::metadata(path)?;
         let file = (found.dev(), found.ino());
         let mut held = HELD.lock().unwrap_or_else(PoisonError::into_inner);
-        if !held.insert(file) {
+        if held.contains(&file) {
             return Err(io::ErrorKind::WouldBlock.into());
         }
+        held.push(file);
         Ok(HeldHere { file })
     }
 }
 
 impl Drop for HeldHere {
     fn drop(&mut self) {
-        HELD.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.file);
+        HELD.lock().unwrap_or_else(PoisonError::into_inner).retain(|file| *file != self.file);
     }
 }
 

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use super::saving::Saving;
 use crate::protocol::ha::Epoch;
 use crate::protocol::ids::{Moment, PhysicalOffset};
 use crate::replication::epochs::{Birth, Epochs};
@@ -13,23 +14,17 @@ use crate::replication::epochs::{Birth, Epochs};
 #[derive(Clone, Debug, Default)]
 pub struct EpochLog {
     epochs: Arc<Epochs>,
-    saved: Arc<Epochs>,
-    writing: Option<Arc<Epochs>>,
-    /// No write before then: the last one failed.
-    retry: Option<Moment>,
+    file: Saving<Arc<Epochs>>,
     /// Decides the numbers of epochs that begin in this life.
     birth: Birth,
 }
-
-/// A write that failed is tried again after this long.
-const RETRY_MILLIS: i64 = 1_000;
 
 impl EpochLog {
     /// Epochs as the file has them, and what decides the numbers of later ones.
     #[must_use]
     pub fn new(saved: Epochs, birth: Birth) -> EpochLog {
         let saved = Arc::new(saved);
-        EpochLog { epochs: Arc::clone(&saved), saved, writing: None, retry: None, birth }
+        EpochLog { epochs: Arc::clone(&saved), file: Saving::new(saved), birth }
     }
 
     /// The epochs.
@@ -72,32 +67,23 @@ impl EpochLog {
     /// Whether the file holds the epochs as they are.
     #[must_use]
     pub fn is_saved(&self) -> bool {
-        self.epochs == self.saved
+        self.file.has(&self.epochs)
     }
 
     /// What to write now, if anything; one write at a time.
     pub fn take_unsaved(&mut self, now: Moment) -> Option<String> {
-        if self.writing.is_some() || self.epochs == self.saved || self.retry.is_some_and(|at| now < at) {
-            return None;
-        }
-        self.retry = None;
-        self.writing = Some(Arc::clone(&self.epochs));
-        Some(self.epochs.to_file())
+        self.file.begin(now, &self.epochs).then(|| self.epochs.to_file())
     }
 
     /// When a write that failed is tried again.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Moment> {
-        self.retry
+        self.file.next_deadline()
     }
 
     /// The write has ended.
     pub fn written(&mut self, now: Moment, ok: bool) {
-        let written = self.writing.take();
-        if let Some(written) = written.filter(|_| ok) {
-            self.saved = written;
-        }
-        self.retry = (!ok).then(|| now.plus(RETRY_MILLIS));
+        self.file.written(now, ok);
     }
 }
 

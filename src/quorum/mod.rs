@@ -18,6 +18,7 @@
 pub mod epoch_log;
 pub mod log;
 pub mod member;
+pub mod saving;
 #[cfg(test)]
 pub(crate) mod testing;
 mod wishes;

@@ -6,7 +6,6 @@
 //!  survey of the disk --10 s--> retention decides --> delete
 //! ```
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -71,7 +70,7 @@ pub(super) struct Upkeep {
     /// The queues are settled once the log is durable up to here.
     settle_at: Option<Tally>,
     pub(super) unsynced_files: OrderedMap<(u64, i64), QueueFile>,
-    unsynced_index: BTreeSet<u64>,
+    unsynced_index: OrderedMap<u64, ()>,
     /// Queues whose files hold units that are gone; these must be erased before the checkpoint passes the record that made
     /// them go.
     pub(super) shortened: Vec<Arc<Queue>>,
@@ -130,7 +129,7 @@ impl Upkeep {
             is_crammed: false,
             settle_at: None,
             unsynced_files: OrderedMap::new(),
-            unsynced_index: unsynced_index.into_iter().collect(),
+            unsynced_index: unsynced_index.into_iter().map(|name| (name, ())).collect(),
             shortened: Vec::new(),
             shortening: Vec::new(),
             topics_to_delete: Vec::new(),
@@ -159,8 +158,8 @@ impl Upkeep {
         self.settle_at = None;
         self.settle_wanted = true;
         self.unsynced_files.retain(|(_, unit), file| file.queue.uses_file(*unit));
-        self.unsynced_index.retain(|name| !done.index_deleted.contains(name));
-        self.unsynced_index.extend(&done.index_changed);
+        self.unsynced_index.retain(|name, ()| !done.index_deleted.contains(name));
+        self.unsynced_index.extend(done.index_changed.iter().map(|name| (*name, ())));
         self.segment_failed = None;
     }
 
@@ -298,7 +297,7 @@ impl Store {
             Settle {
                 // Copies: should the job fail, all of them are still to be synced.
                 queue_files: self.upkeep.unsynced_files.values().cloned().collect(),
-                index_files: self.upkeep.unsynced_index.iter().copied().collect(),
+                index_files: self.upkeep.unsynced_index.keys().copied().collect(),
                 shortened: self.upkeep.shortening(),
                 checkpoint: self.checkpoint(planned),
             }
@@ -348,7 +347,7 @@ impl Store {
         self.upkeep.tail_units -= written.units;
         self.upkeep.note_unsynced(written.files.into_iter().filter(|file| !file.queue.is_deleted()));
         if let Some(index) = written.index {
-            self.upkeep.unsynced_index.extend(index.touched.iter().copied());
+            self.upkeep.unsynced_index.extend(index.touched.iter().map(|name| (*name, ())));
             self.shared.index.complete(index);
         }
         if let Some(checkpoint) = written.settled {

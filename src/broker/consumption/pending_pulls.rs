@@ -8,7 +8,6 @@
 //!
 //! The number of held pulls is limited; one more is answered at once, and the client asks again.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use hashbrown::HashMap;
@@ -82,7 +81,7 @@ pub struct SlaveAdvice {
 pub struct PendingPulls {
     held: OrderedMap<RequestId, Pull>,
     by_queue: HashMap<(Arc<str>, QueueId), Vec<RequestId>>,
-    by_deadline: BTreeSet<(Moment, RequestId)>,
+    by_deadline: OrderedMap<(Moment, RequestId), ()>,
 }
 
 impl PendingPulls {
@@ -96,7 +95,7 @@ impl PendingPulls {
             return Err(pull);
         }
         self.by_queue.entry((Arc::clone(&pull.topic), pull.queue)).or_default().push(pull.to);
-        self.by_deadline.insert((deadline, pull.to));
+        self.by_deadline.insert((deadline, pull.to), ());
         self.held.insert(pull.to, *pull);
         Ok(())
     }
@@ -120,7 +119,7 @@ impl PendingPulls {
     /// The pulls whose time is over.
     pub fn expired(&mut self, now: Moment) -> Vec<Pull> {
         let late: Vec<RequestId> =
-            self.by_deadline.iter().take_while(|(deadline, _)| *deadline <= now).map(|(_, id)| *id).collect();
+            self.by_deadline.keys().take_while(|(deadline, _)| *deadline <= now).map(|(_, id)| *id).collect();
         late.into_iter().filter_map(|id| self.release(id)).collect()
     }
 
@@ -152,7 +151,7 @@ impl PendingPulls {
     /// When the next pull has waited long enough.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Moment> {
-        self.by_deadline.first().map(|(deadline, _)| *deadline)
+        self.by_deadline.keys().next().map(|(deadline, _)| *deadline)
     }
 
     /// How many are held.

@@ -12,7 +12,7 @@ use crate::broker::error::Error;
 use crate::broker::stats::Stats;
 use crate::broker::stats::name;
 use crate::broker::turn::Turn;
-use crate::ordered::CollectMap;
+use crate::ordered::{CollectMap, set_of};
 use crate::protocol::body::MessageQueue;
 use crate::protocol::body::connection::{
     Connection, ConsumerConnection, ProducerConnection, ProducerInfo, ProducerTable,
@@ -195,12 +195,12 @@ fn topics_to_report(
 ) -> BTreeSet<String> {
     let group = header.consumer_group;
     let listed = header.topic_list.unwrap_or_default().split(';').map(str::trim).filter(|topic| !topic.is_empty());
-    let listed: BTreeSet<String> = listed.map(str::to_owned).collect();
+    let listed: BTreeSet<String> = set_of(listed.map(str::to_owned));
     if !listed.is_empty() {
         return listed;
     }
     let candidates: BTreeSet<String> = match header.topic.filter(|topic| !topic.trim().is_empty()) {
-        Some(topic) => BTreeSet::from([topic.to_owned()]),
+        Some(topic) => set_of([topic.to_owned()].into_iter()),
         None => consumption.offsets.topics_of(group).map(ToString::to_string).collect(),
     };
     candidates.into_iter().filter(|topic| super::group_admin::may_consume(clients, group, topic)).collect()

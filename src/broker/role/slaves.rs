@@ -8,9 +8,8 @@ use std::fmt::Write as _;
 
 use crate::ordered::set_of;
 use crate::protocol::ids::{BrokerId, Moment};
+use crate::quorum::saving::Saving;
 
-/// A write that failed is tried again after this long.
-const RETRY_MILLIS: i64 = 1_000;
 /// The line for a copy that does not count.
 const ANY: &str = "*";
 
@@ -55,14 +54,12 @@ impl Slaves {
 #[derive(Debug, Default)]
 pub(in crate::broker) struct Memory {
     now: Slaves,
-    saved: Slaves,
-    writing: Option<Slaves>,
-    retry: Option<Moment>,
+    file: Saving<Slaves>,
 }
 
 impl Memory {
     pub(super) fn new(saved: Slaves) -> Memory {
-        Memory { now: saved.clone(), saved, writing: None, retry: None }
+        Memory { now: saved.clone(), file: Saving::new(saved) }
     }
 
     /// Those that have followed.
@@ -87,25 +84,16 @@ impl Memory {
 
     /// What to write now; one write at a time.
     pub(in crate::broker) fn take_unsaved(&mut self, now: Moment) -> Option<String> {
-        if self.writing.is_some() || self.now == self.saved || self.retry.is_some_and(|at| now < at) {
-            return None;
-        }
-        self.retry = None;
-        self.writing = Some(self.now.clone());
-        Some(self.now.to_file())
+        self.file.begin(now, &self.now).then(|| self.now.to_file())
     }
 
     /// The write has ended.
     pub(in crate::broker) fn written(&mut self, now: Moment, ok: bool) {
-        let written = self.writing.take();
-        if let Some(written) = written.filter(|_| ok) {
-            self.saved = written;
-        }
-        self.retry = (!ok).then(|| now.plus(RETRY_MILLIS));
+        self.file.written(now, ok);
     }
 
     pub(in crate::broker) fn next_deadline(&self) -> Option<Moment> {
-        self.retry
+        self.file.next_deadline()
     }
 }
 

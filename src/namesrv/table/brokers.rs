@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::liveness::MinBrokerChanged;
 use super::{ConnectionId, Group, MASTER, Member, NAME_BYTES_MAX, Queues, Rules, Table};
-use crate::ordered::OrderedMap;
+use crate::ordered::{OrderedMap, set_of};
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::static_topic::TopicQueueMappingInfo;
 use crate::protocol::body::topic::TopicConfig;
@@ -329,8 +329,7 @@ impl Table {
 
     /// Removes the broker's topics that are not among these.
     fn keep_topics(&mut self, name: &Arc<str>, topics: &BTreeMap<String, TopicConfig>) {
-        let named: std::collections::BTreeSet<&str> =
-            topics.iter().map(|(key, config)| topic_name(key, config)).collect();
+        let named = set_of(topics.iter().map(|(key, config)| topic_name(key, config)));
         let before = self.queues;
         for (topic, entry) in &mut self.topics {
             if !named.contains(&**topic) && entry.queues.remove(name).is_some() {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Queues, Table, Topic};
-use crate::ordered::CollectMap;
+use crate::ordered::{CollectMap, set_of};
 use crate::protocol::body::route::{BrokerData, QueueData};
 use crate::protocol::sys_flag::perm;
 
@@ -55,7 +55,7 @@ impl Table {
     /// All topics (206).
     #[must_use]
     pub fn topic_names(&self) -> BTreeSet<String> {
-        self.topics.keys().map(ToString::to_string).collect()
+        set_of(self.topics.keys().map(ToString::to_string))
     }
 
     /// The topics with queues on a broker of this cluster (224).
@@ -69,7 +69,7 @@ impl Table {
     #[must_use]
     pub fn system_topics(&self) -> (BTreeSet<String>, Option<String>) {
         let names: BTreeSet<String> =
-            self.groups.iter().flat_map(|(name, group)| [group.cluster.clone(), name.to_string()]).collect();
+            set_of(self.groups.iter().flat_map(|(name, group)| [group.cluster.clone(), name.to_string()]));
         let any = self.groups.values().next().and_then(|group| group.members.values().next());
         (names, any.map(|member| member.address.clone()))
     }
@@ -89,7 +89,7 @@ impl Table {
     }
 
     fn topics_where(&self, matches: impl Fn(&Topic) -> bool) -> BTreeSet<String> {
-        self.topics.iter().filter(|(_, topic)| matches(topic)).map(|(name, _)| name.to_string()).collect()
+        set_of(self.topics.iter().filter(|(_, topic)| matches(topic)).map(|(name, _)| name.to_string()))
     }
 
     /// All groups by name, and the names by cluster (106).
@@ -159,7 +159,7 @@ impl Table {
     /// The broker names that are closed for writes.
     #[must_use]
     pub fn unwritable(&self) -> BTreeSet<&str> {
-        self.unwritable.iter().map(|name| &**name).collect()
+        set_of(self.unwritable.iter().map(|name| &**name))
     }
 
     /// Whether an operator has closed a broker name for writes.

@@ -1,4 +1,4 @@
-//! Letters: messages of several groups on the one stream between two containers, many in one frame.
+//! Envelopes: messages of several groups on the one stream between two containers, many in one frame.
 
 use std::sync::Arc;
 
@@ -124,12 +124,9 @@ pub fn encode_frame(envelopes: &[Envelope], out: &mut Vec<u8>) -> usize {
 /// `group length u16 | group | from u32 | to u32 | message length u16 | message`.
 fn put_envelope(envelope: &Envelope, out: &mut Vec<u8>) -> bool {
     let Envelope { group, from, to, message } = envelope;
-    let length = match u16::try_from(group.len()) {
-        Ok(length) if (1..=GROUP_BYTES_MAX).contains(&group.len()) => length,
-        _ => return false,
-    };
-    out.extend_from_slice(&length.to_be_bytes());
-    out.extend_from_slice(group.as_bytes());
+    if !put_group(group, out) {
+        return false;
+    }
     out.extend_from_slice(&from.0.to_be_bytes());
     out.extend_from_slice(&to.0.to_be_bytes());
     let at = out.len();
@@ -178,12 +175,25 @@ pub fn decode_frame(frame: &[u8]) -> Result<Vec<Envelope>, EnvelopeError> {
     }
 }
 
-fn envelope(rest: &mut Rest<'_>) -> Result<Envelope, EnvelopeError> {
+/// `length u16 | UTF-8`; nothing, and `false`, when the name is not lawful.
+pub(super) fn put_group(group: &str, out: &mut Vec<u8>) -> bool {
+    let lawful = u16::try_from(group.len()).ok().filter(|_| (1..=GROUP_BYTES_MAX).contains(&group.len()));
+    let Some(length) = lawful else { return false };
+    out.extend_from_slice(&length.to_be_bytes());
+    out.extend_from_slice(group.as_bytes());
+    true
+}
+
+pub(super) fn group<'b>(rest: &mut Rest<'b>) -> Result<&'b str, EnvelopeError> {
     let length = usize::from(rest.u16()?);
     if !(1..=GROUP_BYTES_MAX).contains(&length) {
         return Err(EnvelopeError::Group);
     }
-    let group = std::str::from_utf8(rest.slice(length)?).map_err(|_| EnvelopeError::Group)?;
+    std::str::from_utf8(rest.slice(length)?).map_err(|_| EnvelopeError::Group)
+}
+
+fn envelope(rest: &mut Rest<'_>) -> Result<Envelope, EnvelopeError> {
+    let group = group(rest)?;
     let (from, to) = (rest.member()?, rest.member()?);
     let length = usize::from(rest.u16()?);
     Ok(Envelope { group: group.into(), from, to, message: Message::decode(rest.slice(length)?)? })

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::codec::Rest;
-use super::envelopes::{EnvelopeError, FRAME_HEAD_BYTES, GROUP_BYTES_MAX};
+use super::envelopes::{EnvelopeError, FRAME_HEAD_BYTES, group, put_group};
 use super::{Envelope, MemberId, decode_frame};
 
 /// Stands where a frame of envelopes has their number, which is at most [`super::ENVELOPES_MAX`].
@@ -37,11 +37,10 @@ impl Roster {
         let begin = out.len();
         out.extend_from_slice(&[0; FRAME_HEAD_BYTES + 2]);
         let mut count = 0_u16;
-        let lawful = self.0.iter().filter(|((group, _), _)| (1..=GROUP_BYTES_MAX).contains(&group.len()));
-        for ((group, member), life) in lawful.take(ROSTER_MAX) {
-            // At most GROUP_BYTES_MAX.
-            out.extend_from_slice(&u16::try_from(group.len()).unwrap_or(0).to_be_bytes());
-            out.extend_from_slice(group.as_bytes());
+        for ((group, member), life) in &self.0 {
+            if usize::from(count) == ROSTER_MAX || !put_group(group, out) {
+                continue;
+            }
             out.extend_from_slice(&member.0.to_be_bytes());
             out.extend_from_slice(&life.0.to_be_bytes());
             count += 1;
@@ -71,12 +70,7 @@ impl Frame {
         }
         let mut roster = Roster::default();
         for _ in 0..count {
-            let length = usize::from(rest.u16()?);
-            if !(1..=GROUP_BYTES_MAX).contains(&length) {
-                return Err(EnvelopeError::Group);
-            }
-            let group = std::str::from_utf8(rest.slice(length)?).map_err(|_| EnvelopeError::Group)?;
-            let member = rest.member()?;
+            let (group, member) = (group(&mut rest)?, rest.member()?);
             roster.0.insert((group.into(), member), Life(rest.take().map(u32::from_be_bytes)?));
         }
         if rest.0.is_empty() { Ok(Frame::Roster(roster)) } else { Err(EnvelopeError::Length(length)) }

@@ -2,7 +2,6 @@
 
 use super::{ConsumerOffsets, OffsetTable, PAIRS_MAX};
 use crate::broker::consumption::rewinds::Rewinds;
-use crate::ordered::set_of;
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
 use crate::protocol::lite;
 
@@ -26,7 +25,7 @@ impl ConsumerOffsets {
         for key in before.into_iter().filter(|key| !committed.contains_key(key)) {
             self.changes.mark_if(self.committed.remove(&key).is_some());
         }
-        self.masters = set_of(committed.keys().cloned());
+        self.masters = committed.keys().cloned().collect();
         for (key, queues) in committed {
             if self.committed.get(&key) != Some(&queues) {
                 self.committed.insert(key, queues);

@@ -86,7 +86,7 @@ impl ConsumerOffsets {
     pub fn is_younger_than(&self, other: &ConsumerOffsets) -> bool {
         // Java counts from 0 again in a new file.
         let version = |table: &ConsumerOffsets| (table.version.timestamp, table.version.counter);
-        let further = |(key, queue): (TopicGroup, QueueId)| {
+        let further = |((key, queue), ()): ((TopicGroup, QueueId), ())| {
             let offset = |table: &ConsumerOffsets| table.committed.get(&key)?.get(&queue).copied();
             Some(offset(self)?.cmp(&offset(other)?) as i64)
         };

@@ -12,13 +12,12 @@ mod file;
 mod tests;
 
 use std::cmp::Ordering;
-use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
 use super::rewinds::Rewinds;
 use crate::broker::changes::Changes;
-use crate::ordered::{OrderedMap, set_of};
+use crate::ordered::OrderedMap;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::lite;
@@ -86,7 +85,7 @@ pub struct ConsumerOffsets {
     /// Resets by an operator that the client has not followed yet; commits are ignored until it has.
     reset: OrderedMap<TopicGroup, QueueOffsets>,
     /// On a slave, the pairs that the master had when it was last asked.
-    masters: BTreeSet<TopicGroup>,
+    masters: Vec<TopicGroup>,
     /// Outside of a DLedger group, whose log says what is newer.
     rewinds: Rewinds,
     /// Read from a file of Java's or of an older release, which knows nothing of them.
@@ -99,7 +98,7 @@ pub struct ConsumerOffsets {
     /// In a DLedger group, everything that its log says before is in this table.
     position: Option<PhysicalOffset>,
     /// At the leader of such a group, what its log does not say yet.
-    unlogged: Option<BTreeSet<(TopicGroup, QueueId)>>,
+    unlogged: Option<OrderedMap<(TopicGroup, QueueId), ()>>,
 }
 
 /// Commits between two versions (Java: `consumerOffsetUpdateVersionStep`).
@@ -144,7 +143,7 @@ impl ConsumerOffsets {
         if before != Some(offset)
             && let Some(unlogged) = &mut self.unlogged
         {
-            unlogged.insert((TopicGroup::key(topic, group), queue));
+            unlogged.insert((TopicGroup::key(topic, group), queue), ());
         }
         if before > Some(offset) {
             self.rewound(now, [TopicGroup::key(topic, group)]);
@@ -190,7 +189,7 @@ impl ConsumerOffsets {
         let before = self.committed.entry(key.clone()).or_default().insert(queue, offset);
         self.pulled.remove(&key);
         if let Some(unlogged) = &mut self.unlogged {
-            unlogged.insert((key.clone(), queue));
+            unlogged.insert((key.clone(), queue), ());
         }
         if before > Some(offset) {
             self.rewound(now, [key]);
@@ -259,7 +258,7 @@ impl ConsumerOffsets {
         if let Some(offsets) = self.committed.get(&TopicGroup::key(topic, from)).cloned() {
             let key = TopicGroup::key(topic, to);
             if let Some(unlogged) = &mut self.unlogged {
-                unlogged.extend(offsets.keys().map(|queue| (key.clone(), *queue)));
+                unlogged.extend(offsets.keys().map(|queue| ((key.clone(), *queue), ())));
             }
             if self.committed.insert(key.clone(), offsets).is_some() {
                 self.rewound(now, [key]);
@@ -288,7 +287,7 @@ impl ConsumerOffsets {
     /// Forgets the pairs that are not to be kept.
     pub fn retain(&mut self, now: Millis, keep: impl Fn(&TopicGroup) -> bool) {
         if let Some(unlogged) = &mut self.unlogged {
-            unlogged.extend(entries(&self.committed).filter(|(key, _)| !keep(key)));
+            unlogged.extend(entries(&self.committed).filter(|((key, _), ())| !keep(key)));
         }
         let gone: Vec<_> = self.committed.extract(|key, _| !keep(key)).into_iter().map(|(key, _)| key).collect();
         if !gone.is_empty() {
@@ -318,7 +317,7 @@ impl ConsumerOffsets {
 
     /// This member leads its group: the log is to say the whole table, then what changes. Or it leads no more.
     pub fn log_changes(&mut self, leads: bool) {
-        self.unlogged = leads.then(|| set_of(entries(&self.committed)));
+        self.unlogged = leads.then(|| entries(&self.committed).collect());
     }
 
     /// Whether there is something that the log does not say.
@@ -332,7 +331,7 @@ impl ConsumerOffsets {
         const NUMBERS: usize = 32;
         let (mut table, mut taken) = (OffsetTable::new(), 0);
         while taken < bytes
-            && let Some((key, queue)) = self.unlogged.as_mut().and_then(BTreeSet::pop_first)
+            && let Some(((key, queue), ())) = self.unlogged.as_mut().and_then(OrderedMap::pop_first)
         {
             let offset = self.committed.get(&key).and_then(|queues| queues.get(&queue)).copied();
             taken += key.topic.len() + key.group.len() + NUMBERS;
@@ -379,6 +378,6 @@ impl ConsumerOffsets {
     }
 }
 
-fn entries(table: &OffsetTable) -> impl Iterator<Item = (TopicGroup, QueueId)> {
-    table.iter().flat_map(|(key, queues)| queues.keys().map(|queue| (key.clone(), *queue)))
+fn entries(table: &OffsetTable) -> impl Iterator<Item = ((TopicGroup, QueueId), ())> {
+    table.iter().flat_map(|(key, queues)| queues.keys().map(|queue| ((key.clone(), *queue), ())))
 }
