@@ -65,8 +65,8 @@ struct Outbox {
     /// The task has ended; nothing is accepted any more.
     closed: bool,
     asleep: Option<Asleep>,
-    /// The task leaves it here while it sleeps.
-    wire: Option<Wire>,
+    /// The task leaves it here while it sleeps. Boxed, as local connections have none.
+    wire: Option<Box<Wire>>,
     pace: Pace,
     calls: HashMap<i32, oneshot::Sender<Result<Command, CallError>>>,
     next_opaque: i32,
@@ -442,7 +442,7 @@ impl Connection {
 
     /// The task takes the socket if it had left it here, and, when it has written all it had, what there is to write; and it gives back the bytes it has
     /// written since the last turn.
-    pub(super) fn turn(&self, written: usize, wire: &mut Option<Wire>) -> Turn {
+    pub(super) fn turn(&self, written: usize, wire: &mut Option<Box<Wire>>) -> Turn {
         let mut outbox = self.outbox();
         self.give_back_written(&mut outbox, written);
         outbox.asleep = None;
@@ -464,7 +464,7 @@ impl Connection {
     }
 
     /// The task goes to sleep and leaves the socket here, unless something it would be woken for has happened since its turn.
-    pub(super) fn park(&self, waker: &Waker, park: Park, wire: &mut Option<Wire>) -> bool {
+    pub(super) fn park(&self, waker: &Waker, park: Park, wire: &mut Option<Box<Wire>>) -> bool {
         let mut outbox = self.outbox();
         self.give_back_written(&mut outbox, park.written);
         let ready = outbox.closing.is_some()

@@ -34,7 +34,7 @@ const HAND_OUT_MAX: u32 = 64;
 /// A connection's task. However it ends, dropping it tells everybody who waits.
 pub(super) struct Driver {
     /// It is in the outbox while this task sleeps.
-    wire: Option<Wire>,
+    wire: Option<Box<Wire>>,
     connection: Connection,
     service: Arc<dyn Service>,
     inbound: Inbound,
@@ -71,7 +71,7 @@ impl Driver {
         Ok(Driver {
             _member: Member::new(set, &connection),
             _place: place,
-            wire: Some(Wire { stream, outbound: Outbound::default() }),
+            wire: Some(Box::new(Wire { stream, outbound: Outbound::default() })),
             connection,
             service,
             inbound: Inbound::default(),
@@ -240,8 +240,8 @@ impl Driver {
 }
 
 /// The socket of a task that is awake.
-fn at_hand(wire: &mut Option<Wire>) -> Result<&mut Wire, CloseReason> {
-    wire.as_mut().ok_or(CloseReason::Panicked)
+fn at_hand(wire: &mut Option<Box<Wire>>) -> Result<&mut Wire, CloseReason> {
+    wire.as_deref_mut().ok_or(CloseReason::Panicked)
 }
 
 fn hint(garbage: &Garbage) -> &'static str {
