@@ -88,8 +88,8 @@ fn deploy(kind: Kind, server: PathBuf) -> Deployment {
     let conf = "waitTimeMillsInSendQueue=10000".to_owned();
     let broker =
         Deployment::start(&Plan { kind, brokers: 1, group: Group::Masters, server, java, sync_flush: false, conf });
-    // It makes the topic.
-    messages(start(&broker, "send --duration 100ms"));
+    // It makes the topic, for which a cold Java broker needs a while.
+    messages(start(&broker, "send --connections 1 --duration 2s"));
     if kind.is_java() {
         generator::until_steady(Path::new(PROGRAM), &broker, TOPIC);
         let consumer = start(&broker, "consume --connections 4 --from last --duration 40s");
