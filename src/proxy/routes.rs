@@ -9,7 +9,7 @@ use super::brokers::{ANSWER_PATIENCE, SHORT_PATIENCE, body_of, command};
 use super::cache::Cache;
 use crate::cluster::registration::Registrar;
 use crate::env::Clock;
-use crate::ordered::Sorting;
+use crate::ordered::{OrderedMap, Sorting};
 use crate::protocol::body::route::{BrokerData, ClusterInfo, TopicRouteData};
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
@@ -35,10 +35,13 @@ pub(super) struct Routes {
     client: Client,
     clock: Arc<dyn Clock>,
     topics: Cache<Arc<Route>>,
-    cluster: Cache<Arc<ClusterInfo>>,
+    cluster: Cache<Arc<Masters>>,
     /// A second of the steady clock.
     doubt_until: AtomicU64,
 }
+
+/// By broker name, each with its cluster.
+type Masters = OrderedMap<Arc<str>, (String, Master)>;
 
 /// Where a topic is.
 pub(super) struct Route {
@@ -89,9 +92,8 @@ impl Routes {
     /// All masters, those of the cluster `first` before the others.
     pub(super) async fn masters(&self, first: &str) -> Result<Vec<Master>, Error> {
         let cluster = self.cluster(Duration::ZERO).await?;
-        let (own, others): (Vec<_>, Vec<_>) =
-            cluster.broker_addr_table.values().partition(|broker| broker.cluster == first);
-        Ok(own.into_iter().chain(others).filter_map(Master::of).collect())
+        let (own, others): (Vec<_>, Vec<_>) = cluster.values().partition(|(cluster, _)| cluster == first);
+        Ok(own.into_iter().chain(others).map(|(_, master)| master.clone()).collect())
     }
 
     /// The master of a broker name.
@@ -99,8 +101,8 @@ impl Routes {
         // A name that is missing may be new. In doubt it is rather between two masters, and all its acks would ask.
         let usual = self.age();
         for age in [usual, if usual == AGE { Duration::ZERO } else { usual }] {
-            if let Some(master) = self.cluster(age).await?.broker_addr_table.get(name).and_then(Master::of) {
-                return Ok(master);
+            if let Some((_, master)) = self.cluster(age).await?.get(name) {
+                return Ok(master.clone());
             }
         }
         self.expire();
@@ -143,9 +145,14 @@ impl Routes {
         if self.clock.monotonic().as_secs() < self.doubt_until.load(Relaxed) { AGE_IN_DOUBT } else { AGE }
     }
 
-    async fn cluster(&self, age: Duration) -> Result<Arc<ClusterInfo>, Error> {
-        let load =
-            || async { body_of(self.ask(command(request::GET_BROKER_CLUSTER_INFO, |_| ())).await?).map(Arc::new) };
+    async fn cluster(&self, age: Duration) -> Result<Arc<Masters>, Error> {
+        let load = || async {
+            let info: ClusterInfo = body_of(self.ask(command(request::GET_BROKER_CLUSTER_INFO, |_| ())).await?)?;
+            let with_master = |(name, broker): (String, BrokerData)| {
+                Master::of(&broker).map(|master| (name.into(), (broker.cluster, master)))
+            };
+            Ok(Arc::new(info.broker_addr_table.into_iter().filter_map(with_master).collect()))
+        };
         self.cluster.get("the cluster", self.clock.monotonic(), age, || Box::pin(load())).await
     }
 

@@ -264,12 +264,12 @@ fn tags_code(record: &RecordView<'_>, labels: &Labels<'_>, levels: &DelayLevels)
     java_hash::tags_code(labels.tags)
 }
 
-/// The keys of a record: its id, each word of KEYS, and since 5.5 its tag.
+/// The keys of a record: its id, each word of KEYS, and since 5.5 its tag. That of a pop or an ack says only which of the two it is.
 fn key_hashes(topic: &str, labels: &Labels<'_>) -> impl Iterator<Item = i32> {
     let words = labels.keys.unwrap_or_default().split(' ').filter(|word| !word.is_empty());
     let hashes = labels.unique_key.into_iter().chain(words);
     let hashes = hashes.map(|word| java_hash::index_key_hash(topic, word));
-    let tag = labels.tags.map(|tag| tag_hash(topic, tag));
+    let tag = labels.tags.filter(|_| !topic.starts_with(topic_name::REVIVE_LOG_PREFIX)).map(|tag| tag_hash(topic, tag));
     hashes.chain(tag)
 }
 

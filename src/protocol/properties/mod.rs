@@ -56,6 +56,9 @@ fn places(properties: &[u8]) -> impl Iterator<Item = (Range<usize>, Range<usize>
 /// The value of `name` in stored properties; `None` also when it is not UTF-8.
 #[must_use]
 pub fn get_stored<'p>(properties: &'p [u8], name: &str) -> Option<&'p str> {
+    // Most that are asked for are not there, which is found out much faster than where pairs begin.
+    let mut beginnings = memchr::memchr_iter(*name.as_bytes().first()?, properties);
+    beginnings.find(|at| properties[*at..].starts_with(name.as_bytes()))?;
     let (_, value) = pairs(properties).filter(|(key, _)| *key == name.as_bytes()).last()?;
     std::str::from_utf8(value).ok()
 }

@@ -84,7 +84,8 @@ impl Mask {
         while let Some(byte) = bytes.first_mut() {
             let mut taken = 1;
             if self.left == 0 {
-                self.add_to_head(*byte);
+                taken = bytes.len().min(HEAD_BYTES - self.filled);
+                self.add_to_head(&bytes[..taken]);
             } else {
                 match self.next {
                     Next::OfNoInterest => taken = self.left.min(bytes.len()),
@@ -100,9 +101,9 @@ impl Mask {
         }
     }
 
-    fn add_to_head(&mut self, byte: u8) {
-        self.head[self.filled] = byte;
-        self.filled = (self.filled + 1) % HEAD_BYTES;
+    fn add_to_head(&mut self, bytes: &[u8]) {
+        self.head[self.filled..][..bytes.len()].copy_from_slice(bytes);
+        self.filled = (self.filled + bytes.len()) % HEAD_BYTES;
         if self.filled == 0 {
             let [high, middle, low, kind, flags, ..] = self.head;
             let before_fields =

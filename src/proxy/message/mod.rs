@@ -9,7 +9,7 @@
 mod delivered;
 mod sent;
 
-pub(super) use delivered::{delivered, id_of};
+pub(super) use delivered::{delivered, id_of, refill};
 pub(super) use sent::{Sent, check_lite_topic};
 
 use super::api::MessageType;
@@ -35,8 +35,23 @@ fn is_reserved(name: &str) -> bool {
 }
 
 /// The type that properties give a message; of several the first in Java's order.
-fn type_of<'p>(pairs: impl Iterator<Item = (&'p str, &'p str)>) -> MessageType {
-    let ranked = pairs.filter_map(|(name, value)| match name {
+#[derive(Default)]
+struct Typing(Option<(u8, MessageType)>);
+
+impl Typing {
+    fn see(&mut self, name: &str, value: &str) {
+        if let Some(ranked) = ranked_type(name, value).filter(|_| !value.is_empty()) {
+            self.0 = Some(self.0.map_or(ranked, |known| known.min(ranked)));
+        }
+    }
+
+    fn kind(&self) -> MessageType {
+        self.0.map_or(MessageType::Normal, |(_, kind)| kind)
+    }
+}
+
+fn ranked_type(name: &str, value: &str) -> Option<(u8, MessageType)> {
+    match name {
         key::TRANSACTION_PREPARED if value.eq_ignore_ascii_case("true") => Some((0, MessageType::Transaction)),
         key::DELAY_TIME_LEVEL | key::TIMER_DELIVER_MS | key::TIMER_DELAY_SEC | key::TIMER_DELAY_MS => {
             Some((1, MessageType::Delay))
@@ -45,6 +60,5 @@ fn type_of<'p>(pairs: impl Iterator<Item = (&'p str, &'p str)>) -> MessageType {
         key::PRIORITY => Some((3, MessageType::Priority)),
         key::LITE_TOPIC => Some((4, MessageType::Lite)),
         _ => None,
-    });
-    ranked.min().map_or(MessageType::Normal, |(_, kind)| kind)
+    }
 }

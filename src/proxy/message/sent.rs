@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{is_reserved, type_of};
+use super::{Typing, is_reserved};
 use crate::config::{DelayLevels, Proxy as Options};
 use crate::protocol::ids::{Millis, millis};
 use crate::protocol::properties::{self, key};
@@ -34,18 +34,18 @@ impl<'a> Sent<'a> {
         check_user_part(message, system, options)?;
         check_system_part(system, options, now)?;
         let born = system.born_timestamp.map_or(now, Timestamp::millis);
-        let mut properties = properties_of(message, system, topic, born);
+        let mut stored = properties_of(message, system, topic, born);
         if let (Some(levels), Some(due)) = (&options.delay_levels, system.delivery_timestamp) {
             let level = level_for(levels, due.millis().since(now));
-            properties::append(&mut properties, key::DELAY_TIME_LEVEL, &level.to_string());
+            stored.add(key::DELAY_TIME_LEVEL, &level.to_string());
         }
+        let (kind, properties) = (stored.typing.kind(), stored.text);
         let (length, limit) = (properties.len(), properties::LENGTH_MAX);
         require!(
             length <= limit,
             MessagePropertiesTooLarge,
             "all properties have {length} bytes, a record takes {limit}"
         );
-        let kind = type_of(properties::iter(&properties));
         let compressed = if system.body_encoding() == Encoding::Gzip { sys_flag::COMPRESSED } else { 0 };
         let prepared = if kind == MessageType::Transaction { sys_flag::TRANSACTION_PREPARED } else { 0 };
         let order_key = [system.message_group(), system.lite_topic()].into_iter().find(|key| !key.is_empty());
@@ -79,7 +79,9 @@ const NO_WORD: &str = "is blank or has a control character";
 
 /// Control characters separate stored properties.
 fn is_plain(text: &str) -> bool {
-    !text.chars().any(char::is_control)
+    // Without a way out of the loop, many bytes are looked at in one step.
+    let is_printable_ascii = text.bytes().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'));
+    is_printable_ascii || !text.chars().any(char::is_control)
 }
 
 fn is_word(text: &str) -> bool {
@@ -150,7 +152,20 @@ fn check_system_part(system: &SystemProperties, options: &Options, now: Millis) 
     Ok(())
 }
 
-fn properties_of(message: &Message, system: &SystemProperties, topic: &str, born: Millis) -> String {
+/// Properties in the making.
+struct Stored {
+    text: String,
+    typing: Typing,
+}
+
+impl Stored {
+    fn add(&mut self, name: &str, value: &str) {
+        properties::append(&mut self.text, name, value);
+        self.typing.see(name, value);
+    }
+}
+
+fn properties_of(message: &Message, system: &SystemProperties, topic: &str, born: Millis) -> Stored {
     let is_transaction = system.message_type() == MessageType::Transaction;
     let recovery = system.orphaned_transaction_recovery_duration.filter(|_| is_transaction);
     let texts = [
@@ -172,18 +187,18 @@ fn properties_of(message: &Message, system: &SystemProperties, topic: &str, born
         (key::CHECK_IMMUNITY_TIME_IN_SECONDS, recovery.map(|time| time.seconds)),
         (key::PRIORITY, system.priority.map(i64::from)),
     ];
-    let mut stored = String::with_capacity(256);
+    let mut stored = Stored { text: String::with_capacity(256), typing: Typing::default() };
     for (name, text) in texts.into_iter().filter(|(_, text)| !text.is_empty()) {
-        properties::append(&mut stored, name, text);
+        stored.add(name, text);
     }
     for (name, number) in numbers.into_iter().filter_map(|(name, number)| Some((name, number?))) {
-        properties::append(&mut stored, name, itoa::Buffer::new().format(number));
+        stored.add(name, itoa::Buffer::new().format(number));
     }
-    let own = stored.len();
+    let own = stored.text.len();
     for (name, value) in &message.user_properties {
         // Not all of the above are reserved.
-        if properties::get(&stored[..own], name).is_none() {
-            properties::append(&mut stored, name, value);
+        if properties::get(&stored.text[..own], name).is_none() {
+            stored.add(name, value);
         }
     }
     stored
