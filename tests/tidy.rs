@@ -141,6 +141,19 @@ fn no_part_of_a_broker_names_another() {
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
+/// A method of the core can reach every part. That is for the order of a turn, the answer gate, changes of role and the few requests that need
+/// most parts; anything else names those that it borrows.
+#[test]
+fn few_functions_have_a_whole_broker() {
+    const METHODS_MAX: usize = 110;
+    let mut methods = 0;
+    for source in sources("src/broker") {
+        let blocks = source.code.split("\nimpl Core {\n").skip(1).filter_map(|rest| rest.split("\n}\n").next());
+        methods += blocks.flat_map(str::lines).filter(|line| *line == "    }").count();
+    }
+    assert!((1..=METHODS_MAX).contains(&methods), "the core has {methods} methods");
+}
+
 /// The name at the beginning of a path.
 fn known_to_word(path: &str) -> &str {
     path.split(|character: char| !character.is_ascii_alphanumeric() && character != '_').next().unwrap_or_default()

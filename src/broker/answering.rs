@@ -22,8 +22,11 @@ use super::answers::copies::Revisions;
 use super::answers::waiters::{Deadlines, Goal, Late};
 use super::answers::{self, After, Answer, Change, Stored};
 use super::catalogue::table::Table as _;
+use super::controlled::entry::slaves_for_tables;
 use super::core::Core;
 use super::error::Error;
+use super::requests::pull::nothing_new;
+use super::turn::Turn;
 
 /// How long a producer waits for its message to be committed by a DLedger group (Java: `maxWaitAckTimeMs`).
 const COMMIT_MILLIS: i64 = 2_500;
@@ -65,7 +68,10 @@ impl Core {
         (goal, end): (Goal, PhysicalOffset),
         actions: &mut Vec<Action>,
     ) {
-        if goal.is_reached_at_once() && self.slaves_for(Change::Message) == 0 && self.is_saved(ConfigFile::Topics) {
+        if goal.is_reached_at_once()
+            && slaves_for(&self.turn, Change::Message) == 0
+            && self.is_saved(ConfigFile::Topics)
+        {
             return actions.push(Action::Acknowledge { to, answer });
         }
         self.answer(to, Answer { response: answer.build(), after: After::Stored { goal, end } }, actions);
@@ -133,7 +139,7 @@ impl Core {
             self.answer_when_safe(change, to, response, actions);
         }
         for pull in self.consumption.pending_pulls.release_all(None) {
-            actions.push(Action::Reply { to: pull.to, response: self.nothing_new(&pull) });
+            actions.push(Action::Reply { to: pull.to, response: nothing_new(&self.turn, &pull) });
         }
     }
 
@@ -147,7 +153,7 @@ impl Core {
             };
         }
         let options = &self.turn.config.replication;
-        let slaves = self.slaves_for(change);
+        let slaves = slaves_for(&self.turn, change);
         let current = self.revisions();
         if self.answers.copies.are_made(self.turn.time.steady, slaves, current) {
             return self.answer_when_safe(change, to, response, actions);
@@ -155,15 +161,6 @@ impl Core {
         let patience = i64::try_from(options.slave_timeout.as_millis()).unwrap_or(i64::MAX);
         let patience = if change == Change::Message { patience } else { patience.min(TABLE_MILLIS_MAX) };
         self.answers.copies.wait(slaves, current, self.turn.time.steady.plus(patience), (to, change, response));
-    }
-
-    /// How many slaves are to have the tables before such a change is answered.
-    fn slaves_for(&self, change: Change) -> usize {
-        let slaves = match self.turn.role {
-            Role::SyncMaster => (self.turn.config.replication.in_sync as usize).saturating_sub(1),
-            Role::AsyncMaster | Role::Slave | Role::Dledger => 0,
-        };
-        self.slaves_for_tables(change == Change::Message).unwrap_or(slaves)
     }
 
     /// Slaves have more of the tables, or were waited for long enough.
@@ -231,6 +228,15 @@ impl Core {
         let (log, tables) = (self.answers.waiters.next_deadline(), self.answers.copies.next_deadline(self.revisions()));
         log.into_iter().chain(tables).min()
     }
+}
+
+/// How many slaves are to have the tables before such a change is answered.
+fn slaves_for(turn: &Turn, change: Change) -> usize {
+    let slaves = match turn.role {
+        Role::SyncMaster => (turn.config.replication.in_sync as usize).saturating_sub(1),
+        Role::AsyncMaster | Role::Slave | Role::Dledger => 0,
+    };
+    slaves_for_tables(turn, change == Change::Message).unwrap_or(slaves)
 }
 
 /// The message is stored; the slaves have not said that they have its topic.

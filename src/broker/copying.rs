@@ -22,6 +22,9 @@ use crate::store::{AppendError, Patience, Store};
 use super::action::Action;
 use super::core::Core;
 use super::event::Event;
+use super::leadership::Leadership;
+use super::role::entry::may_be_cut;
+use super::turn::Turn;
 
 /// Messages of this time at most are given up for a master that lost power: with ASYNC_FLUSH it syncs every 10 s, and the kernel
 /// writes what is 30 s old.
@@ -88,21 +91,28 @@ impl Core {
     #[must_use]
     pub fn rule(&self, wish: Wish, held: &Held) -> Ruling {
         match wish {
-            Wish::Append { epoch, .. } if !self.knows_epoch(epoch) => {
+            Wish::Append { epoch, .. } if !self.leadership.knows_epoch(epoch) => {
                 Ruling::Refuse("the leader sends bytes of an epoch it has not named")
             }
             Wish::Append { at, .. } if at.0 > 0 && held.end.0 == 0 && !self.may_begin_late() => {
                 Ruling::Refuse("the log begins when the leader's topics and groups are here")
             }
-            Wish::Append { at, .. } if at.0 > 0 && held.end.0 == 0 && !self.has_ends_for(at, held.ends) => {
+            Wish::Append { at, .. }
+                if at.0 > 0 && held.end.0 == 0 && !self.leadership.has_ends_for(&self.turn, at, held.ends) =>
+            {
                 Ruling::Refuse("the log begins when it is known where the leader's queues end")
             }
             Wish::Append { .. } => Ruling::Append,
-            Wish::Cut { .. } if !self.may_be_cut() => Ruling::Refuse("a master does not give up what it has"),
+            Wish::Cut { .. } if !may_be_cut(&self.turn) => Ruling::Refuse("a master does not give up what it has"),
             Wish::Cut { .. } if self.leadership.log.member.is_some() => Ruling::Cut,
             // The Controller has not chosen between the master and a log with later epochs than its own.
-            Wish::Cut { to } if self.replica().is_some_and(|replica| replica.term() >= self.newest_epoch()) => {
-                let is_javas = self.replica().is_some_and(|replica| replica.for_links().master_is_java);
+            Wish::Cut { to }
+                if self
+                    .leadership
+                    .replica()
+                    .is_some_and(|replica| replica.term() >= self.leadership.newest_epoch()) =>
+            {
+                let is_javas = self.leadership.replica().is_some_and(|replica| replica.for_links().master_is_java);
                 match held.lost {
                     // An empty replica was elected before this one came with the group's whole past.
                     Some((oldest, newest)) if to <= held.first && newest.since(oldest) > POWER_FAILURE_MILLIS => {
@@ -121,23 +131,25 @@ impl Core {
             },
         }
     }
+}
 
+impl Leadership {
     /// Why this slave copies nothing of its master, if it has more than that one.
     #[must_use]
     pub fn stands_apart(&self) -> Option<&str> {
-        self.leadership.replicas.apart.as_deref()
+        self.replicas.apart.as_deref()
     }
 
     /// This slave keeps what it has.
-    pub fn stand_apart(&mut self, reason: String) {
-        if self.leadership.replicas.apart.as_ref() != Some(&reason) {
-            tracing::warn!(broker = %self.turn.identity, "{reason}");
-            self.leadership.replicas.apart = Some(reason);
+    pub fn stand_apart(&mut self, turn: &Turn, reason: String) {
+        if self.replicas.apart.as_ref() != Some(&reason) {
+            tracing::warn!(broker = %turn.identity, "{reason}");
+            self.replicas.apart = Some(reason);
         }
     }
 
-    fn reason_to_stand_apart(&self, to: PhysicalOffset, held: &Held) -> String {
-        let mark = self.turn.config.store.give_way();
+    fn reason_to_stand_apart(&self, turn: &Turn, to: PhysicalOffset, held: &Held) -> String {
+        let mark = turn.config.store.give_way();
         let remedy = match self.replica() {
             Some(_) => {
                 "stop all brokers of this name, run mqadmin cleanBrokerMetadata for it, and start this one first"
@@ -165,7 +177,7 @@ pub fn copy(
     actions: &mut Vec<Action>,
 ) -> Result<(), Refused> {
     match incoming {
-        Incoming::Received { term, .. } | Incoming::Cut { term, .. } if !core.follows_in(term) => {
+        Incoming::Received { term, .. } | Incoming::Cut { term, .. } if !core.leadership.follows_in(term) => {
             tracing::debug!(broker = %core.turn.identity, ?term, "a link of a term that is over brings more");
             Ok(())
         }
@@ -178,14 +190,14 @@ pub fn copy(
                 ends: store.ends_known(),
             };
             if at.0 > 0 && held.end.0 == 0 {
-                core.want_ends(now.steady, at, held.ends);
+                core.leadership.want_ends(&core.turn, now.steady, at, held.ends);
             }
             if let Ruling::Refuse(reason) = core.rule(Wish::Append { epoch, at }, &held) {
                 tracing::info!(broker = %core.turn.identity, %at, epoch, reason, "the leader's bytes were not taken");
                 return Err(Refused::Now);
             }
             let Some((at, bytes)) = behind_own(store, at, bytes) else {
-                core.stand_apart(core.reason_to_stand_apart(at, &held));
+                core.leadership.stand_apart(&core.turn, core.leadership.reason_to_stand_apart(&core.turn, at, &held));
                 return Err(Refused::Now);
             };
             if let Err(error) = store.append_raw(at, bytes, now.wall) {
@@ -223,7 +235,7 @@ fn cut(
     (to, term): (PhysicalOffset, Option<Term>),
 ) -> Result<(), Refused> {
     let (first, end) = store.view().log_range();
-    let lost = if term.is_none() || core.replica().is_some() { store.times_from(to) } else { None };
+    let lost = if term.is_none() || core.leadership.replica().is_some() { store.times_from(to) } else { None };
     let held = Held { first, end, shown: store.confirmed(), lost, ends: None };
     let done = match core.rule(Wish::Cut { to }, &held) {
         Ruling::Cut | Ruling::Append => store.cut_back(to),
@@ -233,8 +245,8 @@ fn cut(
                 "the master has other bytes: what only this copy has is set aside, and it copies on");
         }),
         Ruling::StandApart => {
-            let reason = core.reason_to_stand_apart(to, &held);
-            core.stand_apart(reason);
+            let reason = core.leadership.reason_to_stand_apart(&core.turn, to, &held);
+            core.leadership.stand_apart(&core.turn, reason);
             return Err(Refused::Now);
         }
         Ruling::Refuse(reason) => {

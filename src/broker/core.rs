@@ -38,21 +38,30 @@ use super::clients::Clients;
 use super::consumption::Consumption;
 use super::consumption::modes::RequestModes;
 use super::consumption::offsets::ConsumerOffsets;
+use super::delivery::{count_delivery, escaped};
 use super::error::Error;
 use super::event::{Event, Pulled};
 use super::leadership::Leadership;
 use super::lite::{self, Lite};
 use super::pop::{self, Pops};
 use super::queue_ends::Ends;
+use super::raft::offsets::log_offsets_again;
+use super::raft::tables::{inherit_topic, inherits_topics, open_topics, write_changes};
 use super::replicas::Replicas;
 use super::requests::client::notify;
-use super::requests::early::Early;
+use super::requests::early::{Early, early_deadline};
+use super::requests::forward::consume_directly_found;
+use super::requests::pull::{nothing_pulled, read_again};
+use super::requests::reply::reply_pushed;
+use super::requests::send_back::send_back_found;
 use super::requests::{self, lock};
-use super::role::Part;
+use super::role::entry::join;
 use super::role::slaves::Slaves;
+use super::role::{Part, members_named};
 use super::schedule::Schedule;
 use super::schedule::delay::Delays;
-use super::stats::{MessageKind, Stats};
+use super::stats::Stats;
+use super::timing::{keep_timers, timer_appended, timers_told};
 use super::transactions::Transactions;
 use super::turn::Turn;
 use super::unique_ids::UniqueIds;
@@ -94,7 +103,8 @@ pub struct Loaded {
 
 /// A broker's state: parts that know nothing of each other, and what all of them may look at.
 pub struct Core {
-    pub(super) turn: Turn,
+    /// Time, settings, log and role.
+    pub turn: Turn,
     pub(super) catalogue: Catalogue,
     pub(super) clients: Clients,
     pub(super) transactions: Transactions,
@@ -102,7 +112,8 @@ pub struct Core {
     pub(super) consumption: Consumption,
     pub(super) pops: Pops,
     pub(super) schedule: Schedule,
-    pub(super) leadership: Leadership,
+    /// Who decides the role, and what the others of its name have.
+    pub leadership: Leadership,
     pub(super) answers: Answers,
     pub(super) stats: Stats,
     /// The changes of the topics when the metrics last looked for new ones.
@@ -111,8 +122,6 @@ pub struct Core {
     pub(super) unique_ids: UniqueIds,
     /// Turns of queues for producers that leave the choice to the broker.
     pub(super) queue_turn: i32,
-    /// The end of the log at the start.
-    pub(super) initial_end: PhysicalOffset,
     /// Counts the changes of the configuration.
     pub(super) config_version: DataVersion,
     /// Why the store takes no more messages.
@@ -163,6 +172,7 @@ impl Core {
             ends: Ends::default(),
             offsets_at: time.steady,
             leaving: None,
+            initial_end,
         };
         let answers = Answers {
             waiters: Waiters::default(),
@@ -186,7 +196,6 @@ impl Core {
             early: Early::default(),
             unique_ids,
             queue_turn: 0,
-            initial_end,
             config_version: DataVersion::new(now),
             failed: None,
             housekept: time.steady,
@@ -204,11 +213,21 @@ impl Core {
             Event::Relieved(connection) => self.pops.set_congested(connection, false),
             Event::Pulled(pulled) => self.pulled(&pulled),
             Event::Pop(scanned) => pop::scanned(self, scanned, actions),
-            Event::NothingPulled { pull, read } => self.nothing_pulled(pull, &read, actions),
+            Event::NothingPulled { pull, read } => nothing_pulled(
+                &mut self.consumption,
+                &self.leadership,
+                &mut self.stats,
+                &self.turn,
+                pull,
+                &read,
+                actions,
+            ),
             Event::RecordRead { then, record } => self.record_read(then, record, actions),
             Event::TransactionsRead(found) => requests::transaction::found(self, *found, actions),
             Event::LiteRead(found) => lite::found(self, *found, actions),
-            Event::ReplyPushed { reply, answer } => self.reply_pushed(reply, answer, actions),
+            Event::ReplyPushed { reply, answer } => {
+                reply_pushed(&self.leadership, &mut self.stats, &self.turn, reply, answer, actions)
+            }
             Event::DelayedRead { level, from, units } => self.delayed_read(level, from, units, actions),
             Event::OffsetsFound { search, offsets } => self.offsets_found(now, &search, offsets, actions),
             Event::Flushed(flushed) => self.flushed(flushed, actions),
@@ -226,13 +245,22 @@ impl Core {
             Event::Raft(event) => self.raft_event(now, event, actions),
             Event::StoreFailed { reason } => self.store_failed(now, &reason, actions),
             Event::Fetched(fetched) => self.adopt(now, fetched, actions),
-            Event::Original(original) => self.original_heard(original),
-            Event::Members(members) => self.members_named(members, actions),
+            Event::Original(original) => self.leadership.original_heard(original),
+            Event::Members(members) => members_named(
+                &mut self.consumption,
+                &mut self.schedule,
+                &mut self.leadership,
+                &self.turn,
+                members,
+                actions,
+            ),
             Event::Called { then, answer } => self.called(now, then, answer, actions),
-            Event::Escaped { then, result } => self.escaped(then, result, actions),
+            Event::Escaped { then, result } => {
+                escaped(&mut self.transactions, &mut self.schedule, &mut self.stats, &self.turn, then, result, actions)
+            }
             Event::Stopping => self.stopping(now, actions),
         }
-        self.write_changes(now, before, actions);
+        write_changes(&mut self.catalogue, &self.leadership, &self.turn, now, before, actions);
         self.catalogue.creations.answered(self.turn.time.steady, &actions[before..]);
     }
 
@@ -249,16 +277,16 @@ impl Core {
         let before = actions.len();
         let result = match then {
             AfterAppend::Marker { .. } => result.map_err(Error::Append),
-            _ => self.as_led(result),
+            _ => self.leadership.as_led(&self.turn, result),
         };
         match then {
-            AfterAppend::Marker { term } if self.replica().is_some() => self.replica_marked(term, actions),
+            AfterAppend::Marker { term } if self.leadership.replica().is_some() => self.replica_marked(term, actions),
             AfterAppend::Marker { term } => self.marked(now, term, result, actions),
             AfterAppend::Table { number, answers } => self.change_appended(now, number, answers, result, actions),
             AfterAppend::Pop(written) => pop::appended(self, written, result, actions),
             AfterAppend::Offsets { table } => {
                 if result.is_err() {
-                    self.log_offsets_again(&table);
+                    log_offsets_again(&mut self.consumption, &mut self.leadership, &self.turn, &table);
                 }
             }
             AfterAppend::Send(sent) => self.sent(took, sent, result, actions),
@@ -280,12 +308,14 @@ impl Core {
                 }
                 Err(error) => actions.push(Action::Reply { to, response: error.to_response() }),
             },
-            AfterAppend::Timer { topic } => self.timer_appended(&topic, result),
+            AfterAppend::Timer { topic } => {
+                timer_appended(&mut self.schedule, &mut self.stats, &self.turn, &topic, result)
+            }
             AfterAppend::Recall(recall) => self.answer(recall.to, recall.answer(&self.turn, result), actions),
             AfterAppend::Delayed { level, offset, topic } => match result {
                 Ok(appended) => {
                     self.stats.put_took(took);
-                    self.count_delivery(&topic, &appended);
+                    count_delivery(&self.catalogue, &self.schedule, &mut self.stats, &self.turn, &topic, &appended);
                     self.schedule.delays.delivered(self.turn.time, level, offset, appended.end);
                 }
                 Err(error) => {
@@ -294,7 +324,7 @@ impl Core {
                 }
             },
         }
-        self.write_changes(now, before, actions);
+        write_changes(&mut self.catalogue, &self.leadership, &self.turn, now, before, actions);
     }
 
     /// Runs after every batch of events: what time has brought, what must be saved or announced. `day` is the number of
@@ -304,8 +334,8 @@ impl Core {
         let steady = self.turn.time.steady;
         self.answer_late(actions);
         let expired = self.consumption.pending_pulls.expired(steady);
-        self.read_again(expired, actions);
-        self.join(actions);
+        read_again(expired, actions);
+        join(&mut self.schedule, &mut self.leadership, &self.turn, actions);
         self.stand_back(actions);
         self.keep_member(now, actions);
         self.keep_replica(actions);
@@ -313,9 +343,9 @@ impl Core {
         requests::transaction::upkeep(self, actions);
         pop::upkeep(self, actions);
         lite::upkeep(self, actions);
-        self.ask_for_ends(actions);
-        self.keep_timers(actions);
-        if self.begins_deliveries() {
+        self.leadership.ask_for_ends(&self.turn, actions);
+        keep_timers(&self.catalogue, &mut self.schedule, &self.leadership, &self.turn, actions);
+        if self.leadership.begins_deliveries(&self.turn) {
             let polls = self.schedule.delays.poll(self.turn.time);
             actions.extend(polls.into_iter().map(|(level, from)| Action::ReadDelayed { level, from }));
         }
@@ -356,14 +386,14 @@ impl Core {
                 self.schedule.delays.is_dirty(),
                 &self.turn.config,
             ),
-            self.schedule.delays.next_deadline().filter(|_| self.begins_deliveries()),
+            self.schedule.delays.next_deadline().filter(|_| self.leadership.begins_deliveries(&self.turn)),
             self.schedule.timers.next_deadline(),
-            self.join_deadline(),
+            self.leadership.join_deadline(),
             self.transactions.next_deadline(&self.turn),
             self.lite.next_deadline(),
-            self.replica().and_then(|replica| replica.next_deadline(self.turn.view.log_range().1)),
-            self.early_deadline(),
-            self.ends_deadline(),
+            self.leadership.replica().and_then(|replica| replica.next_deadline(self.turn.view.log_range().1)),
+            early_deadline(&self.leadership, &self.early, &self.turn),
+            self.leadership.ends_deadline(),
             self.leadership.replicas.leaves_at,
         ];
         deadlines.into_iter().flatten().min().unwrap_or(self.housekept)
@@ -379,21 +409,6 @@ impl Core {
             config: Arc::clone(&self.turn.config),
             topics: Arc::new(self.catalogue.topics.announcement(permission)),
         }
-    }
-
-    /// Counts a put of one or more messages of a topic; without a kind it is left out of the metrics by message type.
-    pub(super) fn count_put(&mut self, topic: &Arc<str>, kind: Option<MessageKind>, appended: &Appended) {
-        self.stats.put(self.turn.time.steady, topic, kind, appended.physical.len() as u64, appended.bytes());
-    }
-
-    /// `waitTimeMillsInSendQueue`.
-    pub(super) fn send_wait(&self) -> Duration {
-        self.turn.config.requests.send_wait
-    }
-
-    /// `osPageCacheBusyTimeOutMills`.
-    pub(super) fn busy_after(&self) -> Duration {
-        self.turn.config.requests.page_cache_busy
     }
 
     fn connection_closed(&mut self, connection: ConnectionId, actions: &mut Vec<Action>) {
@@ -425,13 +440,21 @@ impl Core {
     ) {
         let (to, outcome) = match then {
             AfterRecord::SendBack(send_back) => {
-                let outcome = record
-                    .map_err(|reason| Error::Read { reason })
-                    .and_then(|record| self.send_back_found(&send_back, record, actions));
+                let outcome = record.map_err(|reason| Error::Read { reason }).and_then(|record| {
+                    send_back_found(
+                        &mut self.catalogue,
+                        &self.schedule,
+                        &self.leadership,
+                        &self.turn,
+                        &send_back,
+                        record,
+                        actions,
+                    )
+                });
                 (send_back.to(), outcome)
             }
             AfterRecord::ConsumeDirectly { to, client, command } => {
-                (to, self.consume_directly_found(to, client, *command, record, actions))
+                (to, consume_directly_found(to, client, *command, record, actions))
             }
         };
         if let Err(error) = outcome {
@@ -444,9 +467,9 @@ impl Core {
         match then {
             AfterCall::Joining { question } => self.joining_answered(now, question, answer, actions),
             AfterCall::Lock { to } => lock::voted(&mut self.clients, &self.leadership, &self.turn, to, answer, actions),
-            AfterCall::QueueEnds => self.ends_answered(answer, actions),
+            AfterCall::QueueEnds => self.leadership.ends_answered(&self.turn, answer, actions),
             AfterCall::Controlled(question) => self.replica_answered((question, answer), actions),
-            AfterCall::Timers => answer.iter().for_each(|answer| self.timers_told(answer)),
+            AfterCall::Timers => answer.iter().for_each(|answer| timers_told(&mut self.schedule, answer)),
             AfterCall::Nothing => {}
         }
     }
@@ -464,8 +487,8 @@ impl Core {
                 lite::arrived(self, &arrival);
                 continue;
             }
-            if self.inherits_topics() {
-                self.inherit_topic(now, &arrival.topic, arrival.queue);
+            if inherits_topics(&self.catalogue) {
+                inherit_topic(&mut self.catalogue, &self.turn, now, &arrival.topic, arrival.queue);
             }
             if arrival.topic == self.schedule.topic {
                 self.schedule.delays.arrived(
@@ -483,10 +506,10 @@ impl Core {
                     arrival.queue_offset,
                     arrival.tags_code,
                 );
-                self.read_again(woken, actions);
+                read_again(woken, actions);
             }
         }
-        self.open_topics();
+        open_topics(&mut self.catalogue, &self.turn);
     }
 
     fn epochs_saved(&mut self, result: Result<(), String>) {

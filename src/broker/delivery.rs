@@ -12,12 +12,17 @@ use crate::quorum::Member;
 use crate::store::{Append, Appended, NewMessage};
 
 use super::action::{Action, AfterAppend, AfterEscape};
+use super::catalogue::Catalogue;
 use super::core::Core;
 use super::error::Error;
 use super::event::DelayedUnit;
+use super::leadership::Leadership;
 use super::requests;
+use super::schedule::Schedule;
 use super::schedule::delay::Due;
-use super::stats::MessageKind;
+use super::stats::{MessageKind, Stats};
+use super::transactions::Transactions;
+use super::turn::Turn;
 
 /// A level whose queue could not be read is read again after this long.
 const RETRY_MILLIS: i64 = 1_000;
@@ -41,7 +46,7 @@ impl Core {
         };
         let mut next = units.first().map_or(from, |unit| unit.offset);
         if next > from {
-            self.not_found(level, from);
+            not_found(&mut self.schedule, &self.leadership, &self.turn, level, from);
         }
         let mut delivering = Vec::new();
         let mut wait = None;
@@ -50,13 +55,13 @@ impl Core {
                 wait = Some(due);
                 break;
             }
-            if !self.begins_deliveries() {
+            if !self.leadership.begins_deliveries(&self.turn) {
                 break;
             }
             if unit
                 .record
                 .as_ref()
-                .and_then(|record| self.due_message(record))
+                .and_then(|record| due_message(&self.catalogue, &self.turn, record))
                 .is_some_and(|due| self.catalogue.is_closed(&self.turn, &due.topic))
             {
                 wait = Some(self.turn.time.plus(RETRY_MILLIS));
@@ -64,118 +69,137 @@ impl Core {
             }
             next = unit.offset + 1;
             // A message that retention has deleted, or that is no message, cannot be delivered and must not stop the level.
-            let Some(message) = unit.record.as_ref().and_then(|record| self.due_message(record)) else {
+            let Some(message) =
+                unit.record.as_ref().and_then(|record| due_message(&self.catalogue, &self.turn, record))
+            else {
                 tracing::warn!(broker = %self.turn.identity, level, offset = %unit.offset, "delayed message is gone");
                 if let Some(member) = self.leadership.log.member.as_mut().filter(|_| unit.is_damaged) {
                     member.lacks_message();
                 }
-                self.not_found(level, unit.offset);
+                not_found(&mut self.schedule, &self.leadership, &self.turn, level, unit.offset);
                 continue;
             };
             delivering.push(unit.offset);
-            actions.push(self.deliver(level, unit.offset, message));
+            actions.push(deliver(&self.catalogue, &self.turn, level, unit.offset, message));
         }
         self.schedule.delays.read_done(level, next, &delivering, wait);
     }
+}
 
+impl Leadership {
     /// Whether what is not here may be at the master for which a slave acts, or at the member that is to lead instead of this one.
-    pub(super) fn others_may_have_more(&self) -> bool {
-        self.turn.is_slave() || self.in_group().is_some_and(Member::leaves_some_behind)
+    pub(super) fn others_may_have_more(&self, turn: &Turn) -> bool {
+        turn.is_slave() || self.in_group().is_some_and(Member::leaves_some_behind)
     }
+}
 
-    /// A message is not here any more.
-    fn not_found(&mut self, level: usize, offset: QueueOffset) {
-        if self.others_may_have_more() {
-            self.schedule.delays.not_found(level, offset);
+/// A message is not here any more.
+fn not_found(schedule: &mut Schedule, leadership: &Leadership, turn: &Turn, level: usize, offset: QueueOffset) {
+    if leadership.others_may_have_more(turn) {
+        schedule.delays.not_found(level, offset);
+    }
+}
+
+/// A master stores the message; a slave that acts for it has another master do that.
+fn deliver(catalogue: &Catalogue, turn: &Turn, level: usize, offset: QueueOffset, message: NewMessage) -> Action {
+    if turn.is_slave() {
+        let then = AfterEscape::Delayed { level, offset };
+        return escape(catalogue, message, then);
+    }
+    let then = AfterAppend::Delayed { level, offset, topic: Arc::clone(&message.topic) };
+    Action::Append { messages: Append { messages: smallvec::smallvec![message] }, then }
+}
+
+/// Has another master store a message.
+pub(super) fn escape(catalogue: &Catalogue, message: NewMessage, then: AfterEscape) -> Action {
+    let queues = catalogue.topics.get(&message.topic).map_or(1, |(_, config)| config.write_queue_nums);
+    Action::Escape { message: Box::new(message), queues, then }
+}
+
+/// Another master has stored the message, or none has.
+pub(super) fn escaped(
+    transactions: &mut Transactions,
+    schedule: &mut Schedule,
+    stats: &mut Stats,
+    turn: &Turn,
+    then: AfterEscape,
+    result: Result<(), String>,
+    actions: &mut Vec<Action>,
+) {
+    match (then, result) {
+        (AfterEscape::Half { generation, offset }, result) => {
+            transactions.handed_over(turn, (generation, offset), result);
+        }
+        (AfterEscape::Timer(message), result) => {
+            if let Err(error) = &result {
+                tracing::warn!(broker = %turn.identity, topic = %message.topic, error, "timer not delivered yet, and later ones wait for it");
+            }
+            schedule.timers.escaped(turn.time.steady, *message, result.is_ok());
+        }
+        (AfterEscape::Delayed { level, offset }, Ok(())) => {
+            // Its bytes are counted where it is stored.
+            stats.handed_out(turn.time.steady, &schedule.topic, &schedule.group, 1, 0);
+            schedule.delays.taken(turn.time, level, offset);
+        }
+        (AfterEscape::Delayed { level, offset }, Err(error)) => {
+            tracing::warn!(broker = %turn.identity, level, %offset, error, "delayed message not delivered yet");
+            schedule.delays.failed(turn.time, level, offset);
+        }
+        (AfterEscape::SendBack { to, group, topic, dead }, Ok(())) => {
+            stats.given_back(turn.time.steady, &topic, &group, dead);
+            actions.push(Action::Reply { to, response: requests::ok() });
+        }
+        (AfterEscape::SendBack { to, .. }, Err(reason)) => {
+            let error = Error::NoMasterNear { broker: turn.config.addresses.client.to_string(), reason };
+            actions.push(Action::Reply { to, response: error.to_response() });
         }
     }
+}
 
-    /// A master stores the message; a slave that acts for it has another master do that.
-    fn deliver(&self, level: usize, offset: QueueOffset, message: NewMessage) -> Action {
-        if self.turn.is_slave() {
-            let then = AfterEscape::Delayed { level, offset };
-            return self.escape(message, then);
-        }
-        let then = AfterAppend::Delayed { level, offset, topic: Arc::clone(&message.topic) };
-        Action::Append { messages: Append { messages: smallvec::smallvec![message] }, then }
-    }
+/// Counts a delivery as Java does: taken out of the schedule topic by a group of the system, and put into its real topic,
+/// retry topics included (`ScheduleMessageService.PutResultProcess.onSuccess`).
+pub(super) fn count_delivery(
+    catalogue: &Catalogue,
+    schedule: &Schedule,
+    stats: &mut Stats,
+    turn: &Turn,
+    topic: &Arc<str>,
+    appended: &Appended,
+) {
+    // The interned name: a name of its own for every message would keep as many alive.
+    let topic = catalogue.topics.get(topic).map_or(topic, |(name, _)| name).clone();
+    stats.appended(turn.time.steady, &topic, Some(MessageKind::Delay), appended);
+    let (messages, bytes) = (appended.physical.len() as u64, appended.bytes());
+    stats.handed_out(turn.time.steady, &schedule.topic, &schedule.group, messages, bytes);
+}
 
-    /// Has another master store a message.
-    pub(super) fn escape(&self, message: NewMessage, then: AfterEscape) -> Action {
-        let queues = self.catalogue.topics.get(&message.topic).map_or(1, |(_, config)| config.write_queue_nums);
-        Action::Escape { message: Box::new(message), queues, then }
-    }
+/// The queue that a message was sent to, or another one when consumers do not read that: its topic may have fewer queues now, and a retry
+/// topic need not have as many as its group asks for.
+fn readable_queue(catalogue: &Catalogue, topic: &str, queue: i32) -> QueueId {
+    let queues = catalogue.topics.get(topic).map_or(0, |(_, config)| config.read_queue_nums);
+    QueueId(if queues > 0 { queue.rem_euclid(queues) } else { queue })
+}
 
-    /// Another master has stored the message, or none has.
-    pub(super) fn escaped(&mut self, then: AfterEscape, result: Result<(), String>, actions: &mut Vec<Action>) {
-        match (then, result) {
-            (AfterEscape::Half { generation, offset }, result) => {
-                self.transactions.handed_over(&self.turn, (generation, offset), result);
-            }
-            (AfterEscape::Timer(message), result) => {
-                if let Err(error) = &result {
-                    tracing::warn!(broker = %self.turn.identity, topic = %message.topic, error, "timer not delivered yet, and later ones wait for it");
-                }
-                self.schedule.timers.escaped(self.turn.time.steady, *message, result.is_ok());
-            }
-            (AfterEscape::Delayed { level, offset }, Ok(())) => {
-                // Its bytes are counted where it is stored.
-                self.stats.handed_out(self.turn.time.steady, &self.schedule.topic, &self.schedule.group, 1, 0);
-                self.schedule.delays.taken(self.turn.time, level, offset);
-            }
-            (AfterEscape::Delayed { level, offset }, Err(error)) => {
-                tracing::warn!(broker = %self.turn.identity, level, %offset, error, "delayed message not delivered yet");
-                self.schedule.delays.failed(self.turn.time, level, offset);
-            }
-            (AfterEscape::SendBack { to, group, topic, dead }, Ok(())) => {
-                self.stats.given_back(self.turn.time.steady, &topic, &group, dead);
-                actions.push(Action::Reply { to, response: requests::ok() });
-            }
-            (AfterEscape::SendBack { to, .. }, Err(reason)) => {
-                let error = Error::NoMasterNear { broker: self.turn.config.addresses.client.to_string(), reason };
-                actions.push(Action::Reply { to, response: error.to_response() });
-            }
-        }
-    }
-
-    /// Counts a delivery as Java does: taken out of the schedule topic by a group of the system, and put into its real topic,
-    /// retry topics included (`ScheduleMessageService.PutResultProcess.onSuccess`).
-    pub(super) fn count_delivery(&mut self, topic: &Arc<str>, appended: &Appended) {
-        // The interned name: a name of its own for every message would keep as many alive.
-        let topic = self.catalogue.topics.get(topic).map_or(topic, |(name, _)| name).clone();
-        self.count_put(&topic, Some(MessageKind::Delay), appended);
-        let (messages, bytes) = (appended.physical.len() as u64, appended.bytes());
-        self.stats.handed_out(self.turn.time.steady, &self.schedule.topic, &self.schedule.group, messages, bytes);
-    }
-
-    /// The queue that a message was sent to, or another one when consumers do not read that: its topic may have fewer queues now, and a retry
-    /// topic need not have as many as its group asks for.
-    fn readable_queue(&self, topic: &str, queue: i32) -> QueueId {
-        let queues = self.catalogue.topics.get(topic).map_or(0, |(_, config)| config.read_queue_nums);
-        QueueId(if queues > 0 { queue.rem_euclid(queues) } else { queue })
-    }
-
-    /// The message as it is delivered. Its properties stay as they are, as in Java: DELAY, REAL_TOPIC and REAL_QID too.
-    pub(super) fn due_message(&self, record: &Bytes) -> Option<NewMessage> {
-        let message = RecordView::parse(record, BodyCrc::Trust).ok()?;
-        let topic = message.property(key::REAL_TOPIC)?;
-        let queue = self.readable_queue(topic, message.property(key::REAL_QUEUE_ID)?.parse().ok()?);
-        // A store of Java's may have come from a cluster of another name.
-        let is_of_pop = topic.starts_with(topic_name::REVIVE_LOG_PREFIX);
-        Some(NewMessage {
-            topic: if is_of_pop { topic_name::revive_topic(&self.turn.identity.cluster).into() } else { topic.into() },
-            queue,
-            flag: message.flag,
-            sys_flag: message.sys_flag,
-            born: message.born_timestamp,
-            born_host: message.born_host,
-            store_host: self.turn.store_host(),
-            reconsume_times: message.reconsume_times,
-            prepared_transaction_offset: PhysicalOffset(0),
-            properties: record.slice_ref(message.properties),
-            body: record.slice_ref(message.body),
-        })
-    }
+/// The message as it is delivered. Its properties stay as they are, as in Java: DELAY, REAL_TOPIC and REAL_QID too.
+pub(super) fn due_message(catalogue: &Catalogue, turn: &Turn, record: &Bytes) -> Option<NewMessage> {
+    let message = RecordView::parse(record, BodyCrc::Trust).ok()?;
+    let topic = message.property(key::REAL_TOPIC)?;
+    let queue = readable_queue(catalogue, topic, message.property(key::REAL_QUEUE_ID)?.parse().ok()?);
+    // A store of Java's may have come from a cluster of another name.
+    let is_of_pop = topic.starts_with(topic_name::REVIVE_LOG_PREFIX);
+    Some(NewMessage {
+        topic: if is_of_pop { topic_name::revive_topic(&turn.identity.cluster).into() } else { topic.into() },
+        queue,
+        flag: message.flag,
+        sys_flag: message.sys_flag,
+        born: message.born_timestamp,
+        born_host: message.born_host,
+        store_host: turn.store_host(),
+        reconsume_times: message.reconsume_times,
+        prepared_transaction_offset: PhysicalOffset(0),
+        properties: record.slice_ref(message.properties),
+        body: record.slice_ref(message.body),
+    })
 }
 
 #[cfg(test)]

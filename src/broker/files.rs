@@ -24,13 +24,16 @@ use crate::protocol::sys_flag::perm;
 use crate::protocol::topic_name;
 
 use super::action::ConfigFile;
+use super::catalogue::Catalogue;
 use super::catalogue::groups::Groups;
 use super::catalogue::topics::Topics;
+use super::consumption::Consumption;
 use super::consumption::modes::RequestModes;
 use super::consumption::offsets::ConsumerOffsets;
-use super::core::{Core, Loaded};
+use super::core::Loaded;
 use super::open::StartError;
 use super::schedule::delay::Delays;
+use super::turn::Turn;
 
 /// What editors write before UTF-8; Java reads past it.
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
@@ -176,94 +179,98 @@ pub(super) fn unreadable(folder: &Path, file: ConfigFile, error: &dyn std::fmt::
     StartError::File { folder: folder.display().to_string(), file: file.file_name(), reason: error.to_string() }
 }
 
-impl Core {
-    /// Takes from the store what tables that were lost must have held, and says what became of each.
-    pub(super) fn restore(&mut self, now: Millis, lost: &[Lost]) {
-        for Lost { file, what, instead } in lost {
-            if instead.is_none() && what == MISSING && !self.was_written(*file) {
-                continue;
+/// Takes from the store what tables that were lost must have held, and says what became of each.
+pub(super) fn restore(
+    catalogue: &mut Catalogue,
+    consumption: &mut Consumption,
+    turn: &Turn,
+    now: Millis,
+    lost: &[Lost],
+) {
+    for Lost { file, what, instead } in lost {
+        if instead.is_none() && what == MISSING && !was_written(catalogue, turn, *file) {
+            continue;
+        }
+        let is_moved = instead.as_ref().is_some_and(|instead| !instead.starts_with(file.file_name()));
+        if is_moved {
+            consumption.offsets.moved(now);
+        }
+        let restored = match file {
+            ConfigFile::RequestModes => "see to the modes of groups with mqadmin setConsumeMode".to_owned(),
+            ConfigFile::OrderInfo => "ordered messages that were popped may come again early".to_owned(),
+            file if *file != ConfigFile::DelayOffsets && turn.config.dledger.is_some() => {
+                "its changes are in the log of the group".to_owned()
             }
-            let is_moved = instead.as_ref().is_some_and(|instead| !instead.starts_with(file.file_name()));
-            if is_moved {
-                self.consumption.offsets.moved(now);
+            ConfigFile::Topics => {
+                format!("{} topics are taken from their queues", restore_topics(catalogue, turn, now))
             }
-            let restored = match file {
-                ConfigFile::RequestModes => "see to the modes of groups with mqadmin setConsumeMode".to_owned(),
-                ConfigFile::OrderInfo => "ordered messages that were popped may come again early".to_owned(),
-                file if *file != ConfigFile::DelayOffsets && self.turn.config.dledger.is_some() => {
-                    "its changes are in the log of the group".to_owned()
-                }
-                ConfigFile::Topics => format!("{} topics are taken from their queues", self.restore_topics(now)),
-                ConfigFile::Groups => {
-                    format!("{} groups are made again with default settings", self.restore_groups(now))
-                }
-                ConfigFile::ConsumerOffsets | ConfigFile::LmqConsumerOffsets => {
-                    "groups without a position begin where their clients say".to_owned()
-                }
-                ConfigFile::DelayOffsets => "delayed messages may be delivered again".to_owned(),
-            };
-            let path = self.turn.config.store.config_dir().join(file.file_name());
-            match instead {
-                Some(instead) if is_moved => {
-                    tracing::warn!("{}: {what}; {instead} is taken, as enableLmq was changed", path.display());
-                }
-                Some(instead) => {
-                    tracing::warn!("{}: {what}; {instead} is taken, which may be older; {restored}", path.display());
-                }
-                None => tracing::warn!("{}: {what}; {restored}", path.display()),
+            ConfigFile::Groups => {
+                format!("{} groups are made again with default settings", restore_groups(catalogue, consumption, now))
             }
+            ConfigFile::ConsumerOffsets | ConfigFile::LmqConsumerOffsets => {
+                "groups without a position begin where their clients say".to_owned()
+            }
+            ConfigFile::DelayOffsets => "delayed messages may be delivered again".to_owned(),
+        };
+        let path = turn.config.store.config_dir().join(file.file_name());
+        match instead {
+            Some(instead) if is_moved => {
+                tracing::warn!("{}: {what}; {instead} is taken, as enableLmq was changed", path.display());
+            }
+            Some(instead) => {
+                tracing::warn!("{}: {what}; {instead} is taken, which may be older; {restored}", path.display());
+            }
+            None => tracing::warn!("{}: {what}; {restored}", path.display()),
         }
     }
+}
 
-    /// Whether a broker that has done what this one did has written the file. Offsets are written with the first of them only.
-    fn was_written(&self, file: ConfigFile) -> bool {
-        let queues = self.turn.view.topics_with_queues();
-        match file {
-            ConfigFile::Topics | ConfigFile::Groups => !queues.is_empty(),
-            ConfigFile::ConsumerOffsets | ConfigFile::LmqConsumerOffsets => self.catalogue.groups.has_own(),
-            ConfigFile::DelayOffsets => queues.iter().any(|(topic, _)| **topic == *topic_name::SCHEDULE),
-            ConfigFile::RequestModes | ConfigFile::OrderInfo => false,
+/// Whether a broker that has done what this one did has written the file. Offsets are written with the first of them only.
+fn was_written(catalogue: &Catalogue, turn: &Turn, file: ConfigFile) -> bool {
+    let queues = turn.view.topics_with_queues();
+    match file {
+        ConfigFile::Topics | ConfigFile::Groups => !queues.is_empty(),
+        ConfigFile::ConsumerOffsets | ConfigFile::LmqConsumerOffsets => catalogue.groups.has_own(),
+        ConfigFile::DelayOffsets => queues.iter().any(|(topic, _)| **topic == *topic_name::SCHEDULE),
+        ConfigFile::RequestModes | ConfigFile::OrderInfo => false,
+    }
+}
+
+/// A topic has at least the queues that hold something.
+fn restore_topics(catalogue: &mut Catalogue, turn: &Turn, now: Millis) -> usize {
+    let mut restored = 0;
+    for (name, queues) in turn.view.topics_with_queues() {
+        let count = queues.iter().map(|queue| queue.0 + 1).max().unwrap_or(0);
+        let known = catalogue.topics.get(&name).map(|(_, topic)| Arc::clone(topic));
+        let is_whole = known.as_ref().is_some_and(|topic| topic.read_queue_nums >= count);
+        if is_whole || topic_name::is_system(&name) || topic_name::is_lmq(&name) {
+            continue;
         }
+        let topic = match known {
+            Some(topic) => TopicConfig { read_queue_nums: count, ..(*topic).clone() },
+            None => TopicConfig {
+                topic_name: name.to_string(),
+                read_queue_nums: count,
+                write_queue_nums: count,
+                perm: perm::READ | perm::WRITE,
+                ..TopicConfig::default()
+            },
+        };
+        catalogue.topics.put(now, topic);
+        restored += 1;
     }
+    restored
+}
 
-    /// A topic has at least the queues that hold something.
-    fn restore_topics(&mut self, now: Millis) -> usize {
-        let mut restored = 0;
-        for (name, queues) in self.turn.view.topics_with_queues() {
-            let count = queues.iter().map(|queue| queue.0 + 1).max().unwrap_or(0);
-            let known = self.catalogue.topics.get(&name).map(|(_, topic)| Arc::clone(topic));
-            let is_whole = known.as_ref().is_some_and(|topic| topic.read_queue_nums >= count);
-            if is_whole || topic_name::is_system(&name) || topic_name::is_lmq(&name) {
-                continue;
-            }
-            let topic = match known {
-                Some(topic) => TopicConfig { read_queue_nums: count, ..(*topic).clone() },
-                None => TopicConfig {
-                    topic_name: name.to_string(),
-                    read_queue_nums: count,
-                    write_queue_nums: count,
-                    perm: perm::READ | perm::WRITE,
-                    ..TopicConfig::default()
-                },
-            };
-            self.catalogue.topics.put(now, topic);
-            restored += 1;
-        }
-        restored
-    }
-
-    fn restore_groups(&mut self, now: Millis) -> usize {
-        let retried = self.catalogue.topics.iter().filter_map(|(topic, _)| {
-            let group =
-                topic.strip_prefix(topic_name::RETRY_PREFIX).or_else(|| topic.strip_prefix(topic_name::DLQ_PREFIX));
-            group.map(Arc::from)
-        });
-        let positioned = self.consumption.offsets.iter().map(|(key, _)| Arc::clone(&key.group));
-        let names: BTreeSet<Arc<str>> = set_of(retried.chain(positioned));
-        let missing =
-            names.iter().filter(|name| self.catalogue.groups.get(name).is_none()).cloned().collect::<Vec<_>>();
-        missing.iter().filter(|name| self.catalogue.groups.find_or_create(now, name, true).is_some()).count()
-    }
+fn restore_groups(catalogue: &mut Catalogue, consumption: &Consumption, now: Millis) -> usize {
+    let retried = catalogue.topics.iter().filter_map(|(topic, _)| {
+        let group = topic.strip_prefix(topic_name::RETRY_PREFIX).or_else(|| topic.strip_prefix(topic_name::DLQ_PREFIX));
+        group.map(Arc::from)
+    });
+    let positioned = consumption.offsets.iter().map(|(key, _)| Arc::clone(&key.group));
+    let names: BTreeSet<Arc<str>> = set_of(retried.chain(positioned));
+    let missing = names.iter().filter(|name| catalogue.groups.get(name).is_none()).cloned().collect::<Vec<_>>();
+    missing.iter().filter(|name| catalogue.groups.find_or_create(now, name, true).is_some()).count()
 }
 
 #[cfg(test)]

@@ -25,6 +25,7 @@ use super::copying::{Refused, copy};
 use super::core::Core;
 use super::event::Event;
 use super::requests::plain::{Accepted, PlainSend};
+use super::timing::timer_delivery;
 use super::turn::Turn;
 
 /// What must be on disk before a table is.
@@ -198,7 +199,7 @@ impl Machine {
     /// What links are to know of the log.
     #[must_use]
     pub fn log_state(&self) -> LogState {
-        self.core.log_state(&self.store, self.refused)
+        self.core.leadership.log_state(&self.core.turn, &self.store, self.refused)
     }
 
     fn hear(&mut self, now: Now, input: Input, actions: &mut Vec<Action>, host: &mut impl Host) {
@@ -237,7 +238,10 @@ impl Machine {
                 self.core.handle(now, Event::Replication(Incoming::Cut { to, term: None }), actions);
             }
             store::Event::NotSetAside(error) => {
-                self.core.stand_apart(format!("stands apart: what the master has not cannot be set aside: {error}"));
+                self.core.leadership.stand_apart(
+                    &self.core.turn,
+                    format!("stands apart: what the master has not cannot be set aside: {error}"),
+                );
                 self.refused += 1;
             }
             event => tracing::info!(broker = %self.core.turn.identity, ?event, "store"),
@@ -270,7 +274,7 @@ impl Machine {
             self.store.hear_of_timers(&heard);
         }
         self.core.schedule.timers.is_wheel_behind = self.store.has_to_hear_of_timers();
-        self.store.deliver_timers(self.core.timer_delivery());
+        self.store.deliver_timers(timer_delivery(&mut self.core.schedule, &self.core.leadership, &self.core.turn));
     }
 
     fn carry_out(&mut self, now: Now, actions: &mut Vec<Action>, host: &mut impl Host) {
@@ -301,8 +305,11 @@ impl Machine {
 
     fn append(&mut self, now: Now, actions: &mut Vec<Action>, host: &mut impl Host) {
         let Machine { core, store, scratch: Scratch { batch, .. }, .. } = self;
-        let writing =
-            Writing::Messages { appends: batch.len(), busy_after: core.busy_after(), send_wait: core.send_wait() };
+        let writing = Writing::Messages {
+            appends: batch.len(),
+            busy_after: core.turn.config.requests.page_cache_busy,
+            send_wait: core.turn.config.requests.send_wait,
+        };
         let (results, took) = host.write(writing, || write(store, &core.turn, batch, now));
         assert_eq!(results.len(), batch.len(), "one result for each append");
         for (appending, result) in batch.drain(..).zip(results) {
@@ -322,7 +329,7 @@ impl Machine {
         }
         let changes = self.store.take_changes();
         // Under a Controller they are of the time when the log was a DLedger group's.
-        if !changes.is_empty() && self.core.in_group().is_some() {
+        if !changes.is_empty() && self.core.leadership.in_group().is_some() {
             self.core.handle(now, Event::Changed(changes), actions);
         }
         self.store.keep_from(self.core.tables_unsaved());
@@ -331,18 +338,18 @@ impl Machine {
     /// A master that has joined begins to assign numbers, when those of all records are known and what it has fetched is on disk.
     /// Were its epoch to begin at bytes that a power failure takes, it would be forgotten with them, and its number given again.
     fn lead(&mut self, now: Now) -> bool {
-        let leads = self.core.waits_to_lead()
+        let leads = self.core.leadership.waits_to_lead()
             && self.store.lead()
             // The number of a term is never given again.
-            && (self.core.in_group().is_some() || self.store.flushed() == self.store.written());
+            && (self.core.leadership.in_group().is_some() || self.store.flushed() == self.store.written());
         if leads {
             let end = self.store.written();
             tracing::info!(broker = %self.core.turn.identity, %end, "leads");
             let changes = self.store.take_undispatched_changes();
-            if self.core.in_group().is_some() {
+            if self.core.leadership.in_group().is_some() {
                 self.core.learn_changes(now.wall, &changes, end);
             }
-            self.core.led(end);
+            self.core.leadership.led(&self.core.turn, end);
         }
         leads
     }

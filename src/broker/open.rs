@@ -27,13 +27,15 @@ use super::actor::{Actor, LocalLinks, Parts};
 use super::controlled::{self, Replica};
 use super::core::{Core, Loaded};
 use super::escape::Escaped;
-use super::files::{self, unreadable};
+use super::files::{self, restore, unreadable};
 use super::group::{Members, Presence};
 use super::handle::{Handle, Started};
 use super::links::LinkTasks;
 use super::machine::Machine;
+use super::raft::tables::recall_tables;
 use super::raft::{Life, Member, StateError, begin_anew, gives_log_up, open_state};
 use super::readers::Readers;
+use super::role::entry::lower_offsets;
 use super::role::joins;
 use super::role::slaves::Slaves;
 use super::stages::Stages;
@@ -131,7 +133,7 @@ pub async fn start(
     let (store, mut core, device) = open_on_pool(&config, env, &share, progress).await?;
     share.settle(&device);
     let messages = store.view().messages(|topic| !topic_name::is_system(topic));
-    let looks_for_others = core.looks_for_others();
+    let looks_for_others = core.leadership.looks_for_others();
 
     let owner: Arc<str> = BrokerIdentity { id, ..config.identity.clone() }.to_string().into();
     let requests_limit = config.limits.inflight_requests;
@@ -145,19 +147,19 @@ pub async fn start(
     let stages = Arc::new(Stages::default());
     stages.begin(env.clock.monotonic());
     let (posts, posted) = mailbox::bounded(POSTS_LIMIT);
-    let (stands, raft) = watch::channel(core.raft_status());
-    let (replica_status, replica) = watch::channel(core.replica().map(Replica::status));
-    let (copying, copies) = watch::channel(core.copying());
+    let (stands, raft) = watch::channel(core.leadership.raft_status());
+    let (replica_status, replica) = watch::channel(core.leadership.replica().map(Replica::status));
+    let (copying, copies) = watch::channel(core.leadership.copying(&core.turn));
     let (leader, leaders) = watch::channel(Leader::default());
-    let (present, presence) = watch::channel(core.presence());
+    let (present, presence) = watch::channel(core.leadership.presence());
     let ((following, follows), acts) = (watch::channel(false), watch::Sender::new(false));
-    let (log, logs) = watch::channel(core.log_state(&store, 0));
+    let (log, logs) = watch::channel(core.leadership.log_state(&core.turn, &store, 0));
     let (news, incoming) = mailbox::bounded(INCOMING_LIMIT);
     let group = Env { tasks: env.tasks.child(), ..env.clone() };
     let tasks = LinkTasks { config: &config, role: (role, id), owner: &owner, env: &group, log: logs, news };
     tasks.copy_tables(links.client.clone(), links.upstream.subscribe(), acts.subscribe(), results.clone());
     tasks.ask_master(links.client.clone(), links.upstream.subscribe(), results.clone());
-    tasks.copy_log(leaders, links.upstream.subscribe(), core.presence() != Presence::Online);
+    tasks.copy_log(leaders, links.upstream.subscribe(), core.leadership.presence() != Presence::Online);
     let local_link = tasks.give_log((store.view(), share.clone()), links.listener);
     let parts = Parts {
         env: env.clone(),
@@ -275,15 +277,15 @@ pub fn open(
     if !config.timers.enabled && timers.min < timers.max {
         tracing::warn!(broker = %config.identity, "the log has timers, and timerWheelEnable is false: those that wait are not delivered and expire");
     }
-    core.restore(now.wall, &lost);
+    restore(&mut core.catalogue, &mut core.consumption, &core.turn, now.wall, &lost);
     if store.has_lost_power() && !is_slave && !config.is_elected() {
-        lower_offsets(&mut core, &**disk, &folder);
+        save_lowered_offsets(&mut core, &**disk, &folder);
     }
     for sentence in super::left_out::in_store(&**disk, &core.catalogue.topics, &core.turn) {
         tracing::warn!(broker = %config.identity, "{sentence}");
     }
     if is_slave && store.lacks_ends(&**disk) {
-        core.miss_ends();
+        core.leadership.miss_ends();
     }
     if let Some(dledger) = &config.dledger {
         let lacks = match store.lacks_committed() {
@@ -293,8 +295,9 @@ pub fn open(
         let hard = open_state(&**disk, &state_file(config), dledger, &loaded.epochs, lacks)?;
         life.begin(&**disk)?;
         let member = member(dledger, hard, store.committed(), now.steady, seed);
-        core.take_part(member.lacking_messages(store.lacks_messages()));
-        core.recall_tables(now.wall).map_err(StartError::Tables)?;
+        core.leadership.take_part(member.lacking_messages(store.lacks_messages()));
+        recall_tables(&mut core.catalogue, &mut core.consumption, &core.leadership, &core.turn, now.wall)
+            .map_err(StartError::Tables)?;
     } else if let Some(mode) = &config.controller_mode {
         let may_lack = life.lost_power || store.lacks_committed() || store.written().0 == 0;
         let recalled = controlled::recall(&**disk, (config, mode), may_lack)?;
@@ -305,9 +308,9 @@ pub fn open(
 }
 
 /// The numbers that went with the power are given again, and no group may stand behind them then: also not after another crash.
-fn lower_offsets(core: &mut Core, disk: &dyn Disk, folder: &Path) {
+fn save_lowered_offsets(core: &mut Core, disk: &dyn Disk, folder: &Path) {
     let path = folder.join(ConfigFile::ConsumerOffsets.file_name());
-    if core.lower_offsets()
+    if lower_offsets(&mut core.consumption, &mut core.leadership, &core.turn)
         && let Err(error) = disk.replace(&path, &core.consumption.offsets.to_json(), None)
     {
         tracing::warn!(path = %path.display(), %error, "offsets beyond the end of the log are moved back, but not saved yet");

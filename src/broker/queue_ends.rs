@@ -23,7 +23,8 @@ use crate::protocol::json;
 use crate::replication::epochs::Epochs;
 
 use super::action::{Action, AfterCall};
-use super::core::Core;
+use super::leadership::Leadership;
+use super::turn::Turn;
 
 /// A slave copies a log that begins late after this long without them.
 const PATIENCE_MILLIS: i64 = 30_000;
@@ -120,74 +121,71 @@ impl Asking {
     }
 }
 
-impl Core {
+impl Leadership {
     /// Whether a log may begin at `at`, when `known` is how far that of its leader had gone when it said where its queues end: what comes
     /// from `at` on counts itself.
-    pub(super) fn has_ends_for(&self, at: PhysicalOffset, known: Option<PhysicalOffset>) -> bool {
-        let waited = self.leadership.ends.since.map_or(0, |since| self.turn.time.steady.since(since));
-        known.is_some_and(|known| at <= known) || self.leadership.log.member.is_none() && waited >= PATIENCE_MILLIS
+    pub(super) fn has_ends_for(&self, turn: &Turn, at: PhysicalOffset, known: Option<PhysicalOffset>) -> bool {
+        let waited = self.ends.since.map_or(0, |since| turn.time.steady.since(since));
+        known.is_some_and(|known| at <= known) || self.log.member.is_none() && waited >= PATIENCE_MILLIS
     }
 
     /// A log is to begin late, at `at`.
-    pub(super) fn want_ends(&mut self, now: Moment, at: PhysicalOffset, known: Option<PhysicalOffset>) {
-        self.leadership.ends.is_wanted = known.is_none_or(|known| at > known);
-        if !self.leadership.ends.is_wanted {
-            self.leadership.ends.since = None;
-        } else if self.leadership.ends.since.is_none() {
-            self.leadership.ends.since = Some(now);
-        } else if self.has_ends_for(at, known) {
-            tracing::warn!(broker = %self.turn.identity, %at,
+    pub(super) fn want_ends(&mut self, turn: &Turn, now: Moment, at: PhysicalOffset, known: Option<PhysicalOffset>) {
+        self.ends.is_wanted = known.is_none_or(|known| at > known);
+        if !self.ends.is_wanted {
+            self.ends.since = None;
+        } else if self.ends.since.is_none() {
+            self.ends.since = Some(now);
+        } else if self.has_ends_for(turn, at, known) {
+            tracing::warn!(broker = %turn.identity, %at,
                 "the log begins although the master does not say where its queues end: should this broker become the master before it does, quiet queues count from 0");
         }
     }
 
     /// The log has begun without them in an earlier life, or its own early files have expired, which cannot be told apart.
     pub(super) fn miss_ends(&mut self) {
-        self.leadership.ends.is_wanted = true;
+        self.ends.is_wanted = true;
     }
 
     /// The log takes these epochs over. While it is empty, other ones than before may be those of another log, whose queues end elsewhere.
-    pub(super) fn review_ends(&mut self, epochs: &Epochs, actions: &mut Vec<Action>) {
-        if self.turn.view.log_range().1.0 == 0 && **self.leadership.log.epoch_log.epochs() != *epochs {
-            self.leadership.ends.is_outdated = self.leadership.ends.is_asking;
+    pub(super) fn review_ends(&mut self, turn: &Turn, epochs: &Epochs, actions: &mut Vec<Action>) {
+        if turn.view.log_range().1.0 == 0 && **self.log.epoch_log.epochs() != *epochs {
+            self.ends.is_outdated = self.ends.is_asking;
             actions.push(Action::ForgetEnds);
         }
     }
 
     /// Asks whom the log comes from.
-    pub(super) fn ask_for_ends(&mut self, actions: &mut Vec<Action>) {
-        if self.ends_deadline().is_some_and(|at| at <= self.turn.time.steady) {
-            self.leadership.ends.is_asking = true;
-            actions.push(Action::AskSource {
-                command: self.leadership.ends.asking.question(),
-                then: AfterCall::QueueEnds,
-            });
+    pub(super) fn ask_for_ends(&mut self, turn: &Turn, actions: &mut Vec<Action>) {
+        if self.ends_deadline().is_some_and(|at| at <= turn.time.steady) {
+            self.ends.is_asking = true;
+            actions.push(Action::AskSource { command: self.ends.asking.question(), then: AfterCall::QueueEnds });
         }
     }
 
     /// When there is something to ask.
     pub(super) fn ends_deadline(&self) -> Option<Moment> {
-        (self.leadership.ends.is_wanted && !self.leadership.ends.is_asking).then_some(self.leadership.ends.next_at)
+        (self.ends.is_wanted && !self.ends.is_asking).then_some(self.ends.next_at)
     }
 
     /// It has answered, or not.
-    pub(super) fn ends_answered(&mut self, answer: Result<Command, String>, actions: &mut Vec<Action>) {
-        self.leadership.ends.is_asking = false;
-        let is_outdated = std::mem::take(&mut self.leadership.ends.is_outdated);
+    pub(super) fn ends_answered(&mut self, turn: &Turn, answer: Result<Command, String>, actions: &mut Vec<Action>) {
+        self.ends.is_asking = false;
+        let is_outdated = std::mem::take(&mut self.ends.is_outdated);
         let answer = if is_outdated { Err("another log is copied now".to_owned()) } else { answer };
-        match answer.and_then(|answer| self.leadership.ends.asking.take(&answer)) {
+        match answer.and_then(|answer| self.ends.asking.take(&answer)) {
             Ok(None) => {}
             Ok(Some(told)) => {
-                tracing::info!(broker = %self.turn.identity, topics = told.ends.len(), position = told.position,
+                tracing::info!(broker = %turn.identity, topics = told.ends.len(), position = told.position,
                     "knows where the queues end whose log it does not get");
-                self.leadership.ends.is_wanted = false;
-                self.leadership.ends.next_at = self.turn.time.steady.plus(RETRY_MILLIS);
+                self.ends.is_wanted = false;
+                self.ends.next_at = turn.time.steady.plus(RETRY_MILLIS);
                 actions.push(Action::LearnEnds { told });
             }
             Err(reason) => {
-                tracing::debug!(broker = %self.turn.identity, reason, "does not know where the queues end");
-                self.leadership.ends.asking = Asking::All;
-                self.leadership.ends.next_at = self.turn.time.steady.plus(RETRY_MILLIS);
+                tracing::debug!(broker = %turn.identity, reason, "does not know where the queues end");
+                self.ends.asking = Asking::All;
+                self.ends.next_at = turn.time.steady.plus(RETRY_MILLIS);
             }
         }
     }
@@ -230,32 +228,38 @@ mod tests {
         let mut bench = slave();
         assert_eq!(asked(&mut bench), None, "as long as no log begins late");
         let now = bench.now.steady;
-        bench.machine.core.want_ends(now, AT, None);
+        bench.machine.core.leadership.want_ends(&bench.machine.core.turn, now, AT, None);
         assert_eq!(asked(&mut bench).map(|command| command.code), Some(own::QUEUE_ENDS));
         assert_eq!(asked(&mut bench), None, "one question at a time");
         answer(&mut bench, Err("refused"));
         assert_eq!(asked(&mut bench), None);
         bench.pass(RETRY_MILLIS);
-        assert!(asked(&mut bench).is_some() && !bench.machine.core.has_ends_for(AT, None));
+        assert!(
+            asked(&mut bench).is_some()
+                && !bench.machine.core.leadership.has_ends_for(&bench.machine.core.turn, AT, None)
+        );
         bench.pass(PATIENCE_MILLIS);
-        assert!(bench.machine.core.has_ends_for(AT, None));
+        assert!(bench.machine.core.leadership.has_ends_for(&bench.machine.core.turn, AT, None));
 
         // Its next life has the log, and asks on.
         let mut later = slave();
-        later.machine.core.miss_ends();
+        later.machine.core.leadership.miss_ends();
         assert_eq!(asked(&mut later).map(|command| command.code), Some(own::QUEUE_ENDS));
 
         // Asked when the master had less than what has gone since.
         let known = |known: i64| Some(PhysicalOffset(known));
-        bench.machine.core.want_ends(now, AT, known(500));
-        assert_eq!([499, 500].map(|end| bench.machine.core.has_ends_for(AT, known(end))), [false, true]);
+        bench.machine.core.leadership.want_ends(&bench.machine.core.turn, now, AT, known(500));
+        assert_eq!(
+            [499, 500].map(|end| bench.machine.core.leadership.has_ends_for(&bench.machine.core.turn, AT, known(end))),
+            [false, true]
+        );
     }
 
     #[test]
     fn a_java_master_is_asked_for_each_queue() {
         let mut bench = slave();
         let now = bench.now.steady;
-        bench.machine.core.want_ends(now, AT, None);
+        bench.machine.core.leadership.want_ends(&bench.machine.core.turn, now, AT, None);
         asked(&mut bench);
         answer(&mut bench, Ok(Command { code: response::REQUEST_CODE_NOT_SUPPORTED, ..Command::default() }));
         let say = |bench: &mut Bench, code: i32, fields: &[(&str, &str)], body: &str| {

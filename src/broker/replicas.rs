@@ -21,8 +21,11 @@ use super::answering::Safer;
 use super::answers::waiters::Goal;
 use super::core::Core;
 use super::error::Error;
+use super::leadership::Leadership;
 use super::raft::Member;
 use super::raft::entry::{follower_id, member_of};
+use super::requests::pull::master_is_back;
+use super::turn::Turn;
 
 /// The other members of a broker's group.
 #[derive(Debug, Default)]
@@ -75,11 +78,11 @@ impl Core {
     pub(super) fn replication(&mut self, now: Millis, incoming: Incoming, actions: &mut Vec<Action>) {
         match incoming {
             Incoming::Greeted { slave, address, end } => {
-                self.greeted(slave, address, end);
-                self.count_greeting(slave, end);
+                self.leadership.greeted(&self.turn, slave, address, end);
+                self.leadership.count_greeting(&self.turn, slave, end);
             }
             Incoming::Opened { session, about, traffic } => {
-                self.followed_by(about.replica);
+                self.leadership.followed_by(&self.turn, about.replica);
                 self.leadership.replicas.traffic.insert(session, traffic);
                 let (replica, term) = (about.replica, about.term);
                 self.leadership.replicas.came(replica);
@@ -95,23 +98,16 @@ impl Core {
             }
             Incoming::Closed { session } => self.leadership.replicas.went(session, &mut self.leadership.log.progress),
             // A link of a term that is over; it has been told to end.
-            Incoming::Following { reign, .. } if !self.follows_in(reign.map(|reign| reign.term)) => {}
+            Incoming::Following { reign, .. } if !self.leadership.follows_in(reign.map(|reign| reign.term)) => {}
             Incoming::Following { leader, dialect, reign } => {
-                tracing::info!(broker = %self.turn.identity, leader, has_epochs = dialect == Dialect::Ours, "follows");
-                self.leadership.replicas.following = Some(leader);
-                // A Java leader has said nothing of its log yet.
-                self.leadership.replicas.agrees = dialect == Dialect::Ours;
-                if self.leadership.replicas.agrees {
-                    self.leadership.replicas.apart = None;
-                }
-                self.heard(now);
+                self.leadership.begins_to_follow(&self.turn, now, leader, dialect);
                 if let (Some(reign), Some(member)) = (reign, &self.leadership.log.member) {
                     let (term, leader) = (reign.term, member.raft().leader());
                     actions.push(Action::FollowMember { term, leader, requests: Some(reign.requests) });
                 }
                 // A master that joins its group serves no consumer yet: the NameServers say when it does.
                 if !self.turn.config.group.acting_master {
-                    self.master_is_back(actions);
+                    master_is_back(&mut self.consumption, actions);
                 }
             }
             // Tried again many times; said once for each time it followed.
@@ -122,14 +118,16 @@ impl Core {
                 Some(_) => tracing::warn!(broker = %self.turn.identity, leader, reason, "follows nobody"),
                 None => tracing::debug!(broker = %self.turn.identity, leader, reason, "cannot follow yet"),
             },
-            Incoming::Adopt { term, .. } if !self.follows_in(term) => {}
-            Incoming::Adopt { epochs, term } if self.adopts_epochs() => {
-                self.review_ends(&epochs, actions);
+            Incoming::Adopt { term, .. } if !self.leadership.follows_in(term) => {}
+            Incoming::Adopt { epochs, term } if self.leadership.adopts_epochs() => {
+                self.leadership.review_ends(&self.turn, &epochs, actions);
                 self.leadership.log.epoch_log.adopt(epochs);
                 self.verified(now, term, actions);
             }
-            Incoming::Confirmed { term, end } => self.master_confirms(term, end, actions),
-            Incoming::Outrun { first, .. } if self.replica().is_some() => self.outrun(first),
+            Incoming::Confirmed { term, end } => self.leadership.master_confirms(term, end, actions),
+            Incoming::Outrun { first, .. } if self.leadership.replica().is_some() => {
+                self.leadership.outrun(&self.turn, first)
+            }
             Incoming::Outrun { term, first } => {
                 self.raft_event(now, raft::Event::Outrun { term, first }, actions);
             }
@@ -137,9 +135,9 @@ impl Core {
             Incoming::Adopt { .. } => {
                 tracing::warn!(broker = %self.turn.identity, "a slave's epochs come too late: this master leads");
             }
-            Incoming::Heard => self.agrees(now),
+            Incoming::Heard => self.leadership.agrees(now),
             Incoming::Received { bytes, term, .. } => {
-                self.agrees(now);
+                self.leadership.agrees(now);
                 self.leadership.replicas.rate.add(self.turn.time.steady, bytes.len());
                 self.verified(now, term, actions);
             }
@@ -152,49 +150,81 @@ impl Core {
         }
     }
 
+    /// Whether messages are stored here now.
+    pub(super) fn takes_messages(&self) -> bool {
+        let leads = self.leadership.log.member.as_ref().map_or(!self.turn.is_slave(), Member::is_sure_to_lead);
+        leads
+            && !self.leadership.part.is_joining()
+            && !self.leadership.is_fenced(&self.turn)
+            && self.failed.is_none()
+            && self.turn.view.has_room()
+            && self.leadership.goal(&self.turn, true).is_ok()
+    }
+
+    /// Whether it does what it is there for: a member of a DLedger group takes messages or knows who does, a master takes them, a slave serves.
+    pub(super) fn is_up(&self) -> bool {
+        let follows = match &self.leadership.log.member {
+            Some(member) => !member.leads() && member.raft().leader().is_some_and(|leader| leader != member.me()),
+            None => {
+                self.leadership.replica().map_or(self.turn.is_slave(), |replica| replica.follows_in(replica.term()))
+            }
+        };
+        follows && self.failed.is_none() || self.takes_messages()
+    }
+}
+
+impl Leadership {
+    fn begins_to_follow(&mut self, turn: &Turn, now: Millis, leader: String, dialect: Dialect) {
+        tracing::info!(broker = %turn.identity, leader, has_epochs = dialect == Dialect::Ours, "follows");
+        self.replicas.following = Some(leader);
+        // A Java leader has said nothing of its log yet.
+        self.replicas.agrees = dialect == Dialect::Ours;
+        if self.replicas.agrees {
+            self.replicas.apart = None;
+        }
+        self.heard(now);
+    }
+
     /// The master has deleted what this slave needs next.
-    fn outrun(&mut self, first: PhysicalOffset) {
-        let mark = self.turn.config.store.give_way();
-        self.stand_apart(format!("stands apart: the master's log begins at {first}, behind the end of this one. To copy anew: touch {}, and restart this broker", mark.display()));
+    fn outrun(&mut self, turn: &Turn, first: PhysicalOffset) {
+        let mark = turn.config.store.give_way();
+        self.stand_apart(turn, format!("stands apart: the master's log begins at {first}, behind the end of this one. To copy anew: touch {}, and restart this broker", mark.display()));
     }
 
     fn heard(&mut self, now: Millis) {
-        self.leadership.replicas.heard = now;
-        self.leadership.replicas.heard_so_far += 1;
+        self.replicas.heard = now;
+        self.replicas.heard_so_far += 1;
     }
 
     /// The leader has sent what follows on this log.
     fn agrees(&mut self, now: Millis) {
-        self.leadership.replicas.agrees = true;
-        self.leadership.replicas.apart = None;
+        self.replicas.agrees = true;
+        self.replicas.apart = None;
         self.heard(now);
     }
 
     /// Followers that keep up.
-    pub(super) fn replicas_in_sync(&self) -> usize {
-        self.leadership
-            .log
-            .progress
-            .in_sync(self.turn.view.log_range().1, self.turn.config.replication.max_gap_not_in_sync)
+    pub(super) fn replicas_in_sync(&self, turn: &Turn) -> usize {
+        self.log.progress.in_sync(turn.view.log_range().1, turn.config.replication.max_gap_not_in_sync)
     }
 
     /// Those that are to follow this log, and what each has of it: also who is away, for as long as this broker leads. `None` of who was not there
     /// since it began to lead.
-    fn followers(&self) -> OrderedMap<Replica, Option<PhysicalOffset>> {
-        if self.turn.is_slave() {
+    fn followers(&self, turn: &Turn) -> OrderedMap<Replica, Option<PhysicalOffset>> {
+        if turn.is_slave() {
             return OrderedMap::new();
         }
-        let known: Vec<BrokerId> = match &self.leadership.log.member {
+        let known: Vec<BrokerId> = match &self.log.member {
             Some(member) => {
                 let others = member.raft().membership().members().filter(|other| *other != member.me());
                 others.map(follower_id).collect()
             }
-            None => self.leadership.part.slaves.ids().collect(),
+            None => self.part.slaves.ids().collect(),
         };
         let mut followers: OrderedMap<_, _> = known.into_iter().map(|id| (Replica::Broker(id), None)).collect();
-        followers.extend(self.leadership.replicas.left.iter().map(|(replica, end)| (*replica, Some(*end))));
+        followers.extend(self.replicas.left.iter().map(|(replica, end)| (*replica, Some(*end))));
         // One that makes its link anew has two for a moment, and counts with what it held at the most.
-        for (_, session) in self.leadership.log.progress.sessions() {
+        for (_, session) in self.log.progress.sessions() {
             let end = followers.entry(session.replica).or_default();
             *end = Some(session.acknowledged).max(*end);
         }
@@ -202,87 +232,60 @@ impl Core {
     }
 
     /// Bytes that each follower is behind, by its `broker_id` or host.
-    pub(super) fn replica_lags(&self) -> BTreeMap<String, i64> {
-        let (first, end) = self.turn.view.log_range();
-        let name = |replica: Replica| match (&self.leadership.log.member, member_of(replica)) {
+    pub(super) fn replica_lags(&self, turn: &Turn) -> BTreeMap<String, i64> {
+        let (first, end) = turn.view.log_range();
+        let name = |replica: Replica| match (&self.log.member, member_of(replica)) {
             // In the configuration and here members go by their numbers.
             (Some(_), Some(member)) => member.0.to_string(),
             _ => replica.name(),
         };
         let lag = |(replica, held): (_, Option<PhysicalOffset>)| (name(replica), (end - held.unwrap_or(first)).max(0));
-        self.followers().into_iter().map(lag).collect_map()
+        self.followers(turn).into_iter().map(lag).collect_map()
     }
 
     /// Followers that there should be: those of the configuration, or those that have followed when they are more.
-    pub(super) fn replicas_expected(&self) -> usize {
-        let configured = self.turn.config.replication.total as usize;
-        let configured = if self.leadership.log.member.is_some() { 0 } else { configured.saturating_sub(1) };
-        self.followers().len().max(configured)
-    }
-
-    /// Whether messages are stored here now.
-    pub(super) fn takes_messages(&self) -> bool {
-        let leads = self.leadership.log.member.as_ref().map_or(!self.turn.is_slave(), Member::is_sure_to_lead);
-        leads
-            && !self.leadership.part.is_joining()
-            && !self.is_fenced()
-            && self.failed.is_none()
-            && self.turn.view.has_room()
-            && self.goal(true).is_ok()
-    }
-
-    /// Whether it does what it is there for: a member of a DLedger group takes messages or knows who does, a master takes them, a slave serves.
-    pub(super) fn is_up(&self) -> bool {
-        let follows = match &self.leadership.log.member {
-            Some(member) => !member.leads() && member.raft().leader().is_some_and(|leader| leader != member.me()),
-            None => self.replica().map_or(self.turn.is_slave(), |replica| replica.follows_in(replica.term())),
-        };
-        follows && self.failed.is_none() || self.takes_messages()
+    pub(super) fn replicas_expected(&self, turn: &Turn) -> usize {
+        let configured = turn.config.replication.total as usize;
+        let configured = if self.log.member.is_some() { 0 } else { configured.saturating_sub(1) };
+        self.followers(turn).len().max(configured)
     }
 
     /// Whether its log follows another one now.
     #[must_use]
     pub fn follows(&self) -> bool {
-        self.leadership.replicas.following.is_some()
+        self.replicas.following.is_some()
     }
 
     /// Whether bytes of this epoch may be appended: it is on disk, because the leader named it before.
     #[must_use]
     pub fn knows_epoch(&self, number: i32) -> bool {
-        self.leadership.log.epoch_log.knows(number)
+        self.log.epoch_log.knows(number)
     }
 
     /// The log as links see it; `refused` counts the frames of a leader that the store did not take.
     #[must_use]
-    pub fn log_state(&self, store: &Store, refused: u64) -> LogState {
+    pub fn log_state(&self, turn: &Turn, store: &Store, refused: u64) -> LogState {
         let end = store.written();
-        let safe = match self.turn.flush_disk_type() {
+        let safe = match turn.flush_disk_type() {
             FlushDiskType::Sync => store.flushed(),
             FlushDiskType::Async => end,
         };
         LogState {
-            first: self.turn.view.log_range().0,
+            first: turn.view.log_range().0,
             end,
             durable: safe,
-            segment_bytes: self.turn.view.segment_bytes(),
-            epochs: Arc::clone(self.leadership.log.epoch_log.epochs()),
-            epochs_saved: self.leadership.log.epoch_log.is_saved(),
+            segment_bytes: turn.view.segment_bytes(),
+            epochs: Arc::clone(self.log.epoch_log.epochs()),
+            epochs_saved: self.log.epoch_log.is_saved(),
             refused,
             heard: self
-                .leadership
                 .replicas
                 .following
                 .as_ref()
-                .filter(|_| self.leadership.replicas.agrees)
-                .map(|_| self.leadership.replicas.heard_so_far),
-            leads: self.lets_followers_in(),
-            term: self
-                .leadership
-                .log
-                .member
-                .as_ref()
-                .map(Member::term)
-                .or(self.replica().map(|replica| replica.term())),
+                .filter(|_| self.replicas.agrees)
+                .map(|_| self.replicas.heard_so_far),
+            leads: self.lets_followers_in(turn),
+            term: self.log.member.as_ref().map(Member::term).or(self.replica().map(|replica| replica.term())),
             controlled: self.replica().map(|replica| replica.for_links()),
         }
     }
@@ -291,19 +294,19 @@ impl Core {
     ///
     /// # Errors
     /// When it must not be stored, because too few replicas are in sync.
-    pub(super) fn goal(&self, waits: bool) -> Result<Goal, Error> {
-        if self.leadership.log.member.is_some() {
+    pub(super) fn goal(&self, turn: &Turn, waits: bool) -> Result<Goal, Error> {
+        if self.log.member.is_some() {
             return Ok(Goal { commit: true, ..Goal::default() });
         }
-        let options = &self.turn.config.replication;
-        let group = self.turn.config.group.acting_master.then(|| Group {
-            alive: self.alive(),
-            in_sync: self.leadership.log.progress.in_sync(self.turn.view.log_range().1, options.max_gap_not_in_sync),
+        let options = &turn.config.replication;
+        let group = turn.config.group.acting_master.then(|| Group {
+            alive: self.alive(turn),
+            in_sync: self.log.progress.in_sync(turn.view.log_range().1, options.max_gap_not_in_sync),
         });
         let replicas = match self.replica() {
             Some(replica) => replica.needed(options.in_sync as usize, waits)?,
-            None => ack::needed(self.turn.role, options, group, waits)?,
+            None => ack::needed(turn.role, options, group, waits)?,
         };
-        Ok(Goal { flush: waits && self.turn.waits_for_flush(), replicas, commit: false })
+        Ok(Goal { flush: waits && turn.waits_for_flush(), replicas, commit: false })
     }
 }

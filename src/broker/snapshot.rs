@@ -20,19 +20,23 @@ use crate::protocol::{lite, topic_name};
 use crate::store::Usage;
 use crate::store::timers;
 
+use super::catalogue::Catalogue;
 pub use super::catalogue::creations::{CREATION_MILLIS_BOUNDS, Creation, CreationTimes};
 use super::catalogue::table::Table as _;
 use super::catch_up::Original;
 use super::clients::connected::{ConsumerGroup, Members};
+use super::consumption::Consumption;
 use super::consumption::offsets::{QueueOffsets, TopicGroup};
 use super::core::Core;
 pub use super::lag::GroupLag;
 use super::lag::{Begin, Consumed};
+use super::leadership::Leadership;
 use super::raft::RaftStatus;
-use super::stats::KindCounts;
 pub use super::stats::{
     GroupTotals, MessageKind, PAIRS_SHOWN_MAX, PUT_MILLIS_BOUNDS, PutLatency, SIZE_BOUNDS, Sizes, TOPICS_SHOWN_MAX,
 };
+use super::stats::{KindCounts, Stats};
+use super::turn::Turn;
 
 /// Topics, groups, or pairs of both in one piece: what the owner task does for it takes less than a turn with a few sends.
 const PIECE_MAX: usize = 128;
@@ -234,8 +238,8 @@ impl Core {
             left_out: self.stats.left_out(),
             topics: self.catalogue.topics.len(),
             groups: self.catalogue.groups.len(),
-            incoming: self.incoming_of_others(),
-            outgoing: self.outgoing_of_others().into_iter().collect(),
+            incoming: incoming_of_others(&self.catalogue, &self.stats),
+            outgoing: outgoing_of_others(&self.consumption, &self.stats).into_iter().collect(),
             transactions: self.transactions.counts(),
             producers: producers(self.clients.producers.iter().map(|(_, members)| members)),
             consumers: Vec::new(),
@@ -250,19 +254,14 @@ impl Core {
             held_pulls: self.consumption.pending_pulls.len() + self.pops.held(),
             pops: self.pops.figures(now),
             flush_waiters: self.answers.waiters.len(),
-            replicas_in_sync: self.replicas_in_sync(),
-            replicas_expected: self.replicas_expected(),
-            replica_lags: self.replica_lags(),
+            replicas_in_sync: self.leadership.replicas_in_sync(&self.turn),
+            replicas_expected: self.leadership.replicas_expected(&self.turn),
+            replica_lags: self.leadership.replica_lags(&self.turn),
             following: self.turn.is_slave().then_some(self.leadership.replicas.following.is_some()),
             acting: self.leadership.part.is_acting(),
-            raft: self.raft_status(),
+            raft: self.leadership.raft_status(),
         };
         (snapshot, cursor)
-    }
-
-    /// Pairs of topic and group with offsets.
-    pub(super) fn pairs(&self) -> usize {
-        self.consumption.offsets.pairs()
     }
 
     /// The next piece, and where the one behind it begins; none after the last.
@@ -273,8 +272,8 @@ impl Core {
             Cursor::Topics(mut topics) => {
                 let now = topics.split_off(topics.len().saturating_sub(PIECE_MAX));
                 for topic in &now {
-                    self.expect_topic(topic);
-                    self.incoming(topic, &mut piece.incoming);
+                    expect_topic(&self.catalogue, &mut self.stats, &self.turn, topic);
+                    incoming(&self.catalogue, &self.stats, topic, &mut piece.incoming);
                 }
                 if topics.is_empty() { Cursor::Offsets(None) } else { Cursor::Topics(topics) }
             }
@@ -286,88 +285,19 @@ impl Core {
                 Some(last) => Cursor::Groups(Some(last)),
                 None => Cursor::Outgoing(None),
             },
-            Cursor::Outgoing(after) => match self.outgoing(after.as_ref(), &mut piece.outgoing) {
-                Some(last) => Cursor::Outgoing(Some(last)),
-                None => return (piece, None),
-            },
+            Cursor::Outgoing(after) => {
+                match outgoing(&self.catalogue, &self.stats, after.as_ref(), &mut piece.outgoing) {
+                    Some(last) => Cursor::Outgoing(Some(last)),
+                    None => return (piece, None),
+                }
+            }
         };
         (piece, Some(next))
     }
 
-    fn is_system(&self, topic: &str, group: &str) -> bool {
-        self.catalogue.is_system_topic(topic) || is_system_group(group)
-    }
-
-    /// Its first messages are to be seen as a growth from 0. When there are more topics than places, these are for topics that hold messages.
-    fn expect_topic(&mut self, topic: &Arc<str>) {
-        let Some((topic, config)) = self.catalogue.topics.get(topic) else { return };
-        let (are_few, view) = (self.catalogue.topics.len() <= TOPICS_SHOWN_MAX, &self.turn.view);
-        let holds_some = |queue| {
-            let range = view.queue_range(topic, QueueId(queue));
-            range.min < range.max
-        };
-        self.stats.expect_topic(topic, || {
-            expected_kind(topic, config).is_some() && (are_few || (0..config.write_queue_nums).any(holds_some))
-        });
-    }
-
-    fn incoming(&self, topic: &Arc<str>, counts: &mut Vec<TopicCounts>) {
-        let Some(stats) = self.stats.topic(topic).filter(|stats| stats.is_shown()) else { return };
-        let expected = self.catalogue.topics.get(topic).and_then(|(topic, config)| expected_kind(topic, config));
-        for kind in MessageKind::ALL {
-            let of_kind = stats.of_kind(kind);
-            if of_kind.messages > 0 || expected == Some(kind) {
-                counts.push(topic_counts(topic, self.catalogue.is_system_topic(topic), kind, of_kind));
-            }
-        }
-    }
-
-    /// What was stored in topics that have no series of their own; there before the first of them.
-    fn incoming_of_others(&self) -> Vec<TopicCounts> {
-        let others = self.stats.other_topics();
-        if self.catalogue.topics.len() < TOPICS_SHOWN_MAX / 2 && others.iter().all(|kind| kind.messages == 0) {
-            return Vec::new();
-        }
-        let topic: Arc<str> = OTHERS.into();
-        MessageKind::ALL.map(|kind| topic_counts(&topic, false, kind, others[kind as usize])).into()
-    }
-
-    fn outgoing(&self, after: Option<&TopicGroup>, counts: &mut Vec<GroupCounts>) -> Option<TopicGroup> {
-        let mut last = None;
-        for (pair, stats) in self.stats.groups(after).take(PIECE_MAX) {
-            last = Some(pair);
-            if stats.is_shown() {
-                counts.push(GroupCounts {
-                    topic: Arc::clone(&pair.topic),
-                    group: Arc::clone(&pair.group),
-                    is_retry: topic_name::is_retry(&pair.topic),
-                    is_system: self.is_system(&pair.topic, &pair.group),
-                    totals: stats.totals(),
-                });
-            }
-        }
-        last.cloned()
-    }
-
-    /// What became of messages of pairs that have no series of their own; there before the first of them.
-    fn outgoing_of_others(&self) -> Option<GroupCounts> {
-        let totals = self.stats.other_pairs();
-        let few = self.consumption.offsets.pairs() < PAIRS_SHOWN_MAX / 2 && totals == GroupTotals::default();
-        let counts =
-            || GroupCounts { topic: OTHERS.into(), group: OTHERS.into(), is_retry: false, is_system: false, totals };
-        (!few).then(counts)
-    }
-
-    /// Whether the lag of consumers is told here: where they consume. That is one broker of a group; a copy tells it only while its master is
-    /// away.
-    fn tells_lag(&self) -> bool {
-        self.delivers()
-            || self.turn.is_slave() && self.leadership.log.member.is_none() && self.original() == Original::Away
-    }
-
     /// How far the groups behind `after` have come, by what they have committed.
     fn consumed(&mut self, after: Option<&TopicGroup>, found: &mut Vec<Consumed>) -> Option<TopicGroup> {
-        if !self.tells_lag() {
+        if !self.leadership.tells_lag(&self.turn) {
             return None;
         }
         let mut last = None;
@@ -383,7 +313,7 @@ impl Core {
                 found.extend(self.consumed_by(pair, group, Some(committed), handed_out));
             }
         }
-        self.expect_pairs(found);
+        expect_pairs(&self.consumption, &mut self.stats, &self.turn, found);
         last
     }
 
@@ -393,7 +323,7 @@ impl Core {
         for (name, group) in self.clients.consumers.last_known_after(after).take(PIECE_MAX) {
             last = Some(Arc::clone(name));
             piece.consumers.extend(connections(name, group));
-            if !self.tells_lag() {
+            if !self.leadership.tells_lag(&self.turn) {
                 continue;
             }
             for topic in group.subscriptions.keys() {
@@ -405,7 +335,7 @@ impl Core {
                 }
             }
         }
-        self.expect_pairs(&piece.consumed);
+        expect_pairs(&self.consumption, &mut self.stats, &self.turn, &piece.consumed);
         last
     }
 
@@ -434,7 +364,7 @@ impl Core {
         };
         Some(Consumed {
             pair: pair.clone(),
-            is_system: self.is_system(&pair.topic, &pair.group),
+            is_system: is_system(&self.catalogue, &pair.topic, &pair.group),
             is_lite,
             // Lite consumers read none of the parent's own queues.
             queues: if is_lite { is_lite_topic.into() } else { topic.write_queue_nums },
@@ -444,15 +374,96 @@ impl Core {
             begin,
         })
     }
+}
 
-    /// As with topics. When there are more pairs than places, these are for groups that have consumed something the log still holds.
-    fn expect_pairs(&mut self, consumed: &[Consumed]) {
-        let (are_few, view) = (self.consumption.offsets.pairs() <= PAIRS_SHOWN_MAX, &self.turn.view);
-        for Consumed { pair, committed, .. } in consumed.iter().filter(|one| lite::split(&one.pair.topic).is_none()) {
-            let is_there =
-                |(queue, offset): (&QueueId, &QueueOffset)| *offset > view.queue_range(&pair.topic, *queue).min;
-            self.stats.expect_pair(pair, || are_few || committed.iter().any(is_there));
+impl Leadership {
+    /// Whether the lag of consumers is told here: where they consume. That is one broker of a group; a copy tells it only while its master is
+    /// away.
+    fn tells_lag(&self, turn: &Turn) -> bool {
+        self.delivers(turn) || turn.is_slave() && self.log.member.is_none() && self.original() == Original::Away
+    }
+}
+
+/// Pairs of topic and group with offsets.
+pub(super) fn pairs(consumption: &Consumption) -> usize {
+    consumption.offsets.pairs()
+}
+
+fn is_system(catalogue: &Catalogue, topic: &str, group: &str) -> bool {
+    catalogue.is_system_topic(topic) || is_system_group(group)
+}
+
+/// Its first messages are to be seen as a growth from 0. When there are more topics than places, these are for topics that hold messages.
+fn expect_topic(catalogue: &Catalogue, stats: &mut Stats, turn: &Turn, topic: &Arc<str>) {
+    let Some((topic, config)) = catalogue.topics.get(topic) else { return };
+    let (are_few, view) = (catalogue.topics.len() <= TOPICS_SHOWN_MAX, &turn.view);
+    let holds_some = |queue| {
+        let range = view.queue_range(topic, QueueId(queue));
+        range.min < range.max
+    };
+    stats.expect_topic(topic, || {
+        expected_kind(topic, config).is_some() && (are_few || (0..config.write_queue_nums).any(holds_some))
+    });
+}
+
+fn incoming(catalogue: &Catalogue, stats: &Stats, topic: &Arc<str>, counts: &mut Vec<TopicCounts>) {
+    let Some(stats) = stats.topic(topic).filter(|stats| stats.is_shown()) else { return };
+    let expected = catalogue.topics.get(topic).and_then(|(topic, config)| expected_kind(topic, config));
+    for kind in MessageKind::ALL {
+        let of_kind = stats.of_kind(kind);
+        if of_kind.messages > 0 || expected == Some(kind) {
+            counts.push(topic_counts(topic, catalogue.is_system_topic(topic), kind, of_kind));
         }
+    }
+}
+
+/// What was stored in topics that have no series of their own; there before the first of them.
+fn incoming_of_others(catalogue: &Catalogue, stats: &Stats) -> Vec<TopicCounts> {
+    let others = stats.other_topics();
+    if catalogue.topics.len() < TOPICS_SHOWN_MAX / 2 && others.iter().all(|kind| kind.messages == 0) {
+        return Vec::new();
+    }
+    let topic: Arc<str> = OTHERS.into();
+    MessageKind::ALL.map(|kind| topic_counts(&topic, false, kind, others[kind as usize])).into()
+}
+
+fn outgoing(
+    catalogue: &Catalogue,
+    stats: &Stats,
+    after: Option<&TopicGroup>,
+    counts: &mut Vec<GroupCounts>,
+) -> Option<TopicGroup> {
+    let mut last = None;
+    for (pair, stats) in stats.groups(after).take(PIECE_MAX) {
+        last = Some(pair);
+        if stats.is_shown() {
+            counts.push(GroupCounts {
+                topic: Arc::clone(&pair.topic),
+                group: Arc::clone(&pair.group),
+                is_retry: topic_name::is_retry(&pair.topic),
+                is_system: is_system(catalogue, &pair.topic, &pair.group),
+                totals: stats.totals(),
+            });
+        }
+    }
+    last.cloned()
+}
+
+/// What became of messages of pairs that have no series of their own; there before the first of them.
+fn outgoing_of_others(consumption: &Consumption, stats: &Stats) -> Option<GroupCounts> {
+    let totals = stats.other_pairs();
+    let few = consumption.offsets.pairs() < PAIRS_SHOWN_MAX / 2 && totals == GroupTotals::default();
+    let counts =
+        || GroupCounts { topic: OTHERS.into(), group: OTHERS.into(), is_retry: false, is_system: false, totals };
+    (!few).then(counts)
+}
+
+/// As with topics. When there are more pairs than places, these are for groups that have consumed something the log still holds.
+fn expect_pairs(consumption: &Consumption, stats: &mut Stats, turn: &Turn, consumed: &[Consumed]) {
+    let (are_few, view) = (consumption.offsets.pairs() <= PAIRS_SHOWN_MAX, &turn.view);
+    for Consumed { pair, committed, .. } in consumed.iter().filter(|one| lite::split(&one.pair.topic).is_none()) {
+        let is_there = |(queue, offset): (&QueueId, &QueueOffset)| *offset > view.queue_range(&pair.topic, *queue).min;
+        stats.expect_pair(pair, || are_few || committed.iter().any(is_there));
     }
 }
 

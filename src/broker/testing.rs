@@ -27,7 +27,7 @@ use super::lag::Places;
 use super::machine::{Before, Host, Input, Inputs, Machine, Writing};
 use super::readers;
 use super::requests::pull;
-use super::snapshot::Snapshot;
+use super::snapshot::{Snapshot, pairs};
 use super::survey::Seen;
 
 /// Noon of some day.
@@ -185,7 +185,8 @@ impl Bench {
     pub(super) fn snapshot(&mut self) -> Snapshot {
         let (snapshot, cursor) = self.machine.core.snapshot(self.now);
         let mut places = Places::default();
-        let (mut seen, mut next) = (Seen::new(snapshot, self.machine.core.pairs(), &mut places), Some(cursor));
+        let (mut seen, mut next) =
+            (Seen::new(snapshot, pairs(&self.machine.core.consumption), &mut places), Some(cursor));
         while let Some(cursor) = next {
             let (piece, rest) = self.machine.core.look(cursor);
             next = rest;

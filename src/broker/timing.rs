@@ -6,10 +6,15 @@ use std::sync::Arc;
 use smallvec::smallvec;
 
 use super::action::{Action, AfterAppend, AfterCall, AfterEscape};
+use super::catalogue::Catalogue;
 use super::core::Core;
+use super::delivery::{due_message, escape};
 use super::error::Error;
+use super::leadership::Leadership;
 use super::raft::table_record::system_message;
-use super::stats::MessageKind;
+use super::schedule::Schedule;
+use super::stats::{MessageKind, Stats};
+use super::turn::Turn;
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Millis, Now, QueueId};
@@ -20,38 +25,9 @@ use crate::store::timers::{self, Delivery, Due, DueTimer, Heard, Progress};
 use crate::store::{Append, Appended, NewMessage};
 
 impl Core {
-    /// How this broker would deliver timers now.
-    pub(super) fn timer_delivery(&mut self) -> Option<Delivery> {
-        let duty = self.delivers().then(|| if self.turn.is_slave() { Delivery::Escape } else { Delivery::Append });
-        self.schedule.timers.delivery(&self.turn, duty)
-    }
-
-    /// Tries escapes again that have failed, and asks the master how far it is: one of Java does not say so in its log.
-    pub(super) fn keep_timers(&mut self, actions: &mut Vec<Action>) {
-        // Who may be elected goes by the log where it can: the master may be further than what survives it.
-        let asks = self.replica().map_or(self.in_group().is_none(), |replica| replica.for_links().master_is_java);
-        let follows = self.turn.is_slave() && asks && self.leadership.replicas.following.is_some();
-        if self.schedule.timers.asks_master(&self.turn, follows) {
-            let command = Command { code: request::GET_TIMER_CHECK_POINT, ..Command::default() };
-            actions.push(Action::AskSource { command, then: AfterCall::Timers });
-        }
-        for message in self.schedule.timers.to_escape(self.turn.time.steady) {
-            actions.push(self.escape(message.clone(), AfterEscape::Timer(Box::new(message))));
-        }
-    }
-
-    /// Another member has answered code 60.
-    pub(super) fn timers_told(&mut self, answer: &Command) {
-        if answer.code == response::SUCCESS
-            && let Some(heard) = Heard::decode(&answer.body.to_bytes())
-        {
-            self.schedule.timers.hear(heard);
-        }
-    }
-
     pub(super) fn timers_due(&mut self, now: Now, due: Due, actions: &mut Vec<Action>) {
         let now = self.elapse(now);
-        if self.timer_delivery() != Some(due.delivery) {
+        if timer_delivery(&mut self.schedule, &self.leadership, &self.turn) != Some(due.delivery) {
             return;
         }
         if let Some(member) = &mut self.leadership.log.member {
@@ -62,7 +38,8 @@ impl Core {
                 return;
             }
         }
-        let messages: Vec<_> = due.timers.iter().filter_map(|timer| self.timer_message(timer)).collect();
+        let messages: Vec<_> =
+            due.timers.iter().filter_map(|timer| timer_message(&self.catalogue, &self.turn, timer)).collect();
         // A disk that is too full takes them only when that frees a file.
         let has_room =
             due.delivery == Delivery::Escape || self.turn.view.has_room() || self.turn.view.expiring().is_some();
@@ -88,41 +65,83 @@ impl Core {
             Action::Append { messages: Append { messages: smallvec![message] }, then }
         }));
     }
+}
 
-    pub(super) fn timer_appended(&mut self, topic: &Arc<str>, result: Result<Appended, Error>) {
-        self.schedule.timers.appended(self.turn.view.log_range().1);
-        let broker = &self.turn.identity;
-        match (&**topic, result) {
-            (topic_name::TIMER_PROGRESS, Ok(_)) => {}
-            (topic_name::TIMER_PROGRESS, Err(error)) => {
-                tracing::warn!(%broker, %error, "timers not delivered yet");
-                self.schedule.timers.pause(self.turn.time.steady);
-            }
-            (_, Ok(appended)) => self.count_put(topic, Some(MessageKind::Delay), &appended),
-            (_, Err(error)) if error.code() == response::MESSAGE_ILLEGAL => {
-                tracing::error!(%broker, %topic, %error, "a timer is lost: the log does not take its message");
-            }
-            (_, Err(_)) => {}
-        }
-    }
+/// How this broker would deliver timers now.
+pub(super) fn timer_delivery(schedule: &mut Schedule, leadership: &Leadership, turn: &Turn) -> Option<Delivery> {
+    let duty = leadership.delivers(turn).then(|| if turn.is_slave() { Delivery::Escape } else { Delivery::Append });
+    schedule.timers.delivery(turn, duty)
+}
 
-    /// The message as it is delivered, or appended to wait on.
-    fn timer_message(&self, timer: &DueTimer) -> Option<NewMessage> {
-        let record = RecordView::parse(&timer.record, BodyCrc::Trust).ok()?;
-        let message =
-            self.due_message(&timer.record).filter(|message| !topic_name::is_forbidden_to_send(&message.topic));
-        let Some(mut message) = message.filter(|message| *message.topic != *topic_name::WHEEL_TIMER) else {
-            tracing::warn!(broker = %self.turn.identity, position = %record.physical_offset, "a timer names no topic to go to");
-            return None;
-        };
-        message.prepared_transaction_offset = timers::origin(record.physical_offset);
-        if timer.waits_on {
-            (message.topic, message.queue) = (topic_name::WHEEL_TIMER.into(), QueueId(0));
-        } else if let Some(stamped) = stamped(&record, self.turn.time.wall) {
-            message.properties = stamped.into();
-        }
-        Some(message)
+/// Tries escapes again that have failed, and asks the master how far it is: one of Java does not say so in its log.
+pub(super) fn keep_timers(
+    catalogue: &Catalogue,
+    schedule: &mut Schedule,
+    leadership: &Leadership,
+    turn: &Turn,
+    actions: &mut Vec<Action>,
+) {
+    // Who may be elected goes by the log where it can: the master may be further than what survives it.
+    let asks =
+        leadership.replica().map_or(leadership.in_group().is_none(), |replica| replica.for_links().master_is_java);
+    let follows = turn.is_slave() && asks && leadership.replicas.following.is_some();
+    if schedule.timers.asks_master(turn, follows) {
+        let command = Command { code: request::GET_TIMER_CHECK_POINT, ..Command::default() };
+        actions.push(Action::AskSource { command, then: AfterCall::Timers });
     }
+    for message in schedule.timers.to_escape(turn.time.steady) {
+        actions.push(escape(catalogue, message.clone(), AfterEscape::Timer(Box::new(message))));
+    }
+}
+
+/// Another member has answered code 60.
+pub(super) fn timers_told(schedule: &mut Schedule, answer: &Command) {
+    if answer.code == response::SUCCESS
+        && let Some(heard) = Heard::decode(&answer.body.to_bytes())
+    {
+        schedule.timers.hear(heard);
+    }
+}
+
+pub(super) fn timer_appended(
+    schedule: &mut Schedule,
+    stats: &mut Stats,
+    turn: &Turn,
+    topic: &Arc<str>,
+    result: Result<Appended, Error>,
+) {
+    schedule.timers.appended(turn.view.log_range().1);
+    let broker = &turn.identity;
+    match (&**topic, result) {
+        (topic_name::TIMER_PROGRESS, Ok(_)) => {}
+        (topic_name::TIMER_PROGRESS, Err(error)) => {
+            tracing::warn!(%broker, %error, "timers not delivered yet");
+            schedule.timers.pause(turn.time.steady);
+        }
+        (_, Ok(appended)) => stats.appended(turn.time.steady, topic, Some(MessageKind::Delay), &appended),
+        (_, Err(error)) if error.code() == response::MESSAGE_ILLEGAL => {
+            tracing::error!(%broker, %topic, %error, "a timer is lost: the log does not take its message");
+        }
+        (_, Err(_)) => {}
+    }
+}
+
+/// The message as it is delivered, or appended to wait on.
+fn timer_message(catalogue: &Catalogue, turn: &Turn, timer: &DueTimer) -> Option<NewMessage> {
+    let record = RecordView::parse(&timer.record, BodyCrc::Trust).ok()?;
+    let message =
+        due_message(catalogue, turn, &timer.record).filter(|message| !topic_name::is_forbidden_to_send(&message.topic));
+    let Some(mut message) = message.filter(|message| *message.topic != *topic_name::WHEEL_TIMER) else {
+        tracing::warn!(broker = %turn.identity, position = %record.physical_offset, "a timer names no topic to go to");
+        return None;
+    };
+    message.prepared_transaction_offset = timers::origin(record.physical_offset);
+    if timer.waits_on {
+        (message.topic, message.queue) = (topic_name::WHEEL_TIMER.into(), QueueId(0));
+    } else if let Some(stamped) = stamped(&record, turn.time.wall) {
+        message.properties = stamped.into();
+    }
+    Some(message)
 }
 
 /// The properties with the times at which the timer came and went, as Java adds them; none when there is no room for that.

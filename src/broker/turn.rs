@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use crate::config::{Broker, FlushDiskType, Role};
-use crate::protocol::ids::{BrokerId, BrokerIdentity, Now};
+use crate::protocol::ids::{BrokerId, BrokerIdentity, Now, PhysicalOffset};
 use crate::protocol::properties::{self, key};
 use crate::protocol::raft::MemberId;
 use crate::store::View;
@@ -76,6 +76,12 @@ impl Turn {
     #[must_use]
     pub fn waits_for_flush(&self) -> bool {
         self.flush_disk_type() == FlushDiskType::Sync
+    }
+
+    /// Up to where the log is as safe as the flush mode promises.
+    #[must_use]
+    pub fn durable(&self) -> PhysicalOffset {
+        if self.waits_for_flush() { self.view.flushed() } else { self.view.log_range().1 }
     }
 
     /// `syncFlushTimeout`.

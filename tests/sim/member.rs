@@ -206,7 +206,7 @@ impl Life {
             self.hear(Input::Event(Event::Flushed(written)));
             self.machine.turn(now, DAY, &mut self.inputs, &mut wishes);
         }
-        self.copying = self.machine.core.copying();
+        self.copying = self.machine.core.leadership.copying(&self.machine.core.turn);
         self.log = self.machine.log_state();
         self.log.refused += self.refused;
         match self.bug {

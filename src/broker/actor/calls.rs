@@ -42,7 +42,7 @@ impl Shell {
     }
 
     /// Gives a reply to the client that has asked; what it says goes back to the core.
-    pub(super) fn push_reply(&mut self, to: ConnectionId, command: Command, reply: Box<Reply>) {
+    pub(super) fn push_reply(&self, to: ConnectionId, command: Command, reply: Box<Reply>) {
         let (connection, results) = (self.connections.get(&to).cloned(), self.parts.results.clone());
         let task = async move {
             let answer = match connection {

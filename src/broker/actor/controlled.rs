@@ -23,7 +23,7 @@ impl Shell {
         self.write(write, move |result| Event::ReplicaFileSaved { file, result });
     }
 
-    pub(super) fn follow_master(&mut self, term: Term, master: Upstream) {
+    pub(super) fn follow_master(&self, term: Term, master: Upstream) {
         let leader = Leader { term: Some(term), ..master.leader() };
         self.parts.leader.send_if_modified(|known| std::mem::replace(known, leader.clone()) != leader);
         self.follow_leader(master);
@@ -31,10 +31,10 @@ impl Shell {
 
     /// Tells the container what the replica is, and when it has handed over.
     pub(super) fn tell_replica_status(&mut self, core: &Core) {
-        if let Some(done) = self.handing_over.take_if(|_| core.replica().is_none_or(Replica::has_left)) {
+        if let Some(done) = self.handing_over.take_if(|_| core.leadership.replica().is_none_or(Replica::has_left)) {
             let _gone = done.send(());
         }
-        let Some(status) = core.replica().map(Replica::status) else { return };
+        let Some(status) = core.leadership.replica().map(Replica::status) else { return };
         if self.parts.replica_status.borrow().as_ref() != Some(&status) {
             tracing::info!(broker = %self.parts.owner, "{status}");
             self.parts.replica_status.send_replace(Some(status));

@@ -17,13 +17,7 @@ const SOURCE_MILLIS: u64 = 10_000;
 
 impl Shell {
     /// Asks another broker; every call comes back, because each has a time limit.
-    pub(super) fn call_member(
-        &mut self,
-        address: Option<String>,
-        command: Command,
-        timeout_millis: u64,
-        then: AfterCall,
-    ) {
+    pub(super) fn call_member(&self, address: Option<String>, command: Command, timeout_millis: u64, then: AfterCall) {
         let (client, results) = (self.parts.client.clone(), self.parts.results.clone());
         let task = async move {
             let timeout = Duration::from_millis(timeout_millis);
@@ -43,13 +37,13 @@ impl Shell {
     }
 
     /// Asks the broker whose log is copied, where it takes requests.
-    pub(super) fn ask_source(&mut self, command: Command, then: AfterCall) {
+    pub(super) fn ask_source(&self, command: Command, then: AfterCall) {
         let address = self.parts.upstream.borrow().address.clone();
         self.call_member(address, command, SOURCE_MILLIS, then);
     }
 
     /// Gives a message to whoever brings it to another master.
-    pub(super) fn escape(&mut self, message: NewMessage, queues: i32, then: AfterEscape) {
+    pub(super) fn escape(&self, message: NewMessage, queues: i32, then: AfterEscape) {
         let (done, stored) = oneshot::channel();
         let refused = self.parts.escapes.try_send(Escaped { message, queues, done }).err();
         let results = self.parts.results.clone();

@@ -129,7 +129,7 @@ impl Shell {
         }
     }
 
-    fn push(&mut self, to: ConnectionId, command: Command) {
+    fn push(&self, to: ConnectionId, command: Command) {
         let Some(connection) = self.connections.get(&to) else { return };
         if let Err(error) = connection.push(command) {
             tracing::debug!(broker = %self.parts.owner, client = %connection.remote(), %error, "notification not sent");

@@ -25,6 +25,7 @@ mod raft;
 mod replication;
 mod turn;
 
+use crate::broker::snapshot::pairs;
 use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -295,7 +296,7 @@ impl Actor {
         let count = requests.len();
         self.shell.turn.took(count);
         self.shell.quiet.begin(count, self.shell.crowd.is_dense());
-        let send_wait = self.machine.core.send_wait();
+        let send_wait = self.machine.core.turn.config.requests.send_wait;
         let mut bytes = 0;
         for mail in requests.drain(..) {
             if bytes >= TURN_BYTES {
@@ -344,7 +345,7 @@ impl Actor {
             }
             Control::Snapshot(answer) => {
                 let (snapshot, cursor) = self.machine.core.snapshot(self.shell.now());
-                let (pairs, readers) = (self.machine.core.pairs(), self.shell.parts.readers.clone());
+                let (pairs, readers) = (pairs(&self.machine.core.consumption), self.shell.parts.readers.clone());
                 let _gone = answer.send(Begun { snapshot, cursor, pairs, readers });
             }
             Control::Look(cursor, answer) => drop(answer.send(self.machine.core.look(cursor))),

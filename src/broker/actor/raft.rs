@@ -31,7 +31,7 @@ pub(super) struct Followed {
 
 impl Shell {
     pub(super) fn post(&self, core: &Core, to: MemberId, message: Message) {
-        let Some(member) = core.in_group() else { return };
+        let Some(member) = core.leadership.in_group() else { return };
         let envelope = Envelope { group: Arc::clone(member.group()), from: member.me(), to, message };
         // An envelope that is lost is said again or is too late; a full mailbox must not hold the broker up.
         if let Err(refused) = self.parts.envelopes.try_send(envelope) {
@@ -63,9 +63,9 @@ impl Shell {
     }
 
     /// The links' tasks see it at once when that is another place than before.
-    pub(super) fn follow_again(&mut self, core: &Core) {
+    pub(super) fn follow_again(&self, core: &Core) {
         let Followed { term, leader, requests } = self.followed;
-        let Some(config) = core.dledger_config() else { return };
+        let Some(config) = &core.turn.config.dledger else { return };
         let address = leader.and_then(|leader| config.peer(leader.0)).map(|peer| peer.address.clone());
         let local_link = leader.and_then(|leader| self.parts.local_links.borrow().get(&leader).cloned());
         let leader = Leader { address: address.clone(), local_link, term };
@@ -84,8 +84,8 @@ impl Shell {
     }
 
     /// What the container is told, and woken for when more has changed than the commit offset.
-    pub(super) fn tell_raft_status(&mut self, core: &Core) {
-        let status = core.raft_status();
+    pub(super) fn tell_raft_status(&self, core: &Core) {
+        let status = core.leadership.raft_status();
         self.parts.raft_status.send_if_modified(|known| {
             let without_commit = |status: RaftStatus| RaftStatus { committed: PhysicalOffset(0), ..status };
             let is_news = known.map(without_commit) != status.map(without_commit);

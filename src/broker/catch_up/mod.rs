@@ -13,7 +13,8 @@ mod asking;
 
 use crate::protocol::ids::PhysicalOffset;
 
-use super::core::Core;
+use super::leadership::Leadership;
+use super::turn::Turn;
 
 pub(super) use asking::Asking;
 
@@ -87,35 +88,34 @@ impl CatchUp {
     }
 }
 
-impl Core {
+impl Leadership {
     /// The broker that this one copies, as far as known.
     pub(super) fn original(&self) -> Original {
-        self.leadership.catch_up.original
+        self.catch_up.original
     }
 
     /// The master has answered, or not.
     pub(super) fn original_heard(&mut self, original: Original) {
-        self.leadership.catch_up.heard(original, self.leadership.replicas.following.is_some());
+        self.catch_up.heard(original, self.replicas.following.is_some());
     }
 
     /// How far this copy is; none of a broker that copies nobody.
-    pub fn copying(&mut self) -> Option<Copying> {
-        let is_linked = self.leadership.replicas.following.is_some();
-        let end = match &self.leadership.log.member {
-            _ if !self.turn.is_slave() => return None,
-            None => self.durable(),
+    pub fn copying(&mut self, turn: &Turn) -> Option<Copying> {
+        let is_linked = self.replicas.following.is_some();
+        let end = match &self.log.member {
+            _ if !turn.is_slave() => return None,
+            None => turn.durable(),
             Some(member) => {
                 let committed = member.raft().leader_committed();
                 // What the group had before its leader was elected is committed with the first record of the leader's term.
-                let epoch =
-                    self.leadership.log.epoch_log.epochs().newest().filter(|epoch| epoch.number == member.term().0);
+                let epoch = self.log.epoch_log.epochs().newest().filter(|epoch| epoch.number == member.term().0);
                 let is_told = epoch.is_some_and(|epoch| committed > epoch.start);
                 let original = if is_told { Original::Ends(committed) } else { Original::Unheard };
-                self.leadership.catch_up.heard(original, is_linked);
+                self.catch_up.heard(original, is_linked);
                 member.raft().committed()
             }
         };
-        Some(self.leadership.catch_up.look(end, is_linked, self.turn.config.replication.max_gap_not_in_sync))
+        Some(self.catch_up.look(end, is_linked, turn.config.replication.max_gap_not_in_sync))
     }
 }
 

@@ -7,8 +7,11 @@ use super::sync_set::{Ends, Link};
 use super::{Effect, Question, Replica, ReplicaFile, WHOLE_SET};
 use crate::broker::action::{Action, AfterCall};
 use crate::broker::answering::Safer;
-use crate::broker::answers::ok;
+use crate::broker::answers::{Answers, ok};
 use crate::broker::core::Core;
+use crate::broker::leadership::Leadership;
+use crate::broker::raft::entry::marker;
+use crate::broker::turn::Turn;
 use crate::config::Role;
 use crate::protocol::command::Command;
 use crate::protocol::ha::Epoch;
@@ -21,22 +24,6 @@ use crate::replication::progress;
 const ANSWER_MILLIS: u64 = 1_000;
 
 impl Core {
-    /// Its part under a Controller.
-    #[must_use]
-    pub fn replica(&self) -> Option<&Replica> {
-        self.leadership.replica.as_deref()
-    }
-
-    /// Whether it is under a Controller and may not write now.
-    pub(in crate::broker) fn is_fenced(&self) -> bool {
-        self.replica().is_some_and(|replica| !replica.may_write(self.turn.time.steady))
-    }
-
-    /// Whether it is a master that makes way for another one.
-    pub(in crate::broker) fn hands_over(&self) -> bool {
-        self.replica().and_then(Replica::as_master).is_some_and(|master| master.has_told_slaves)
-    }
-
     /// The broker is to stop. A master under a Controller hands over first, and serves meanwhile: its slaves fetch its tables.
     pub fn hand_over(&mut self, now: Now) {
         self.elapse(now);
@@ -54,7 +41,9 @@ impl Core {
     }
 
     fn carry_out(&mut self, effect: Effect, actions: &mut Vec<Action>) {
-        let (Some(replica), Some(mode)) = (self.replica(), &self.turn.config.controller_mode) else { return };
+        let (Some(replica), Some(mode)) = (self.leadership.replica(), &self.turn.config.controller_mode) else {
+            return;
+        };
         let (now, id) = (self.turn.time.wall, replica.id().unwrap_or_default());
         match effect {
             Effect::Call(address, command, question) => {
@@ -84,13 +73,13 @@ impl Core {
             }
             Effect::Mark(term) => {
                 let text = format!("epoch {term} of {}: replica {id} is master", self.turn.identity.name);
-                actions.push(self.marker(term, text));
+                actions.push(marker(&self.turn, term, text));
             }
             Effect::StepsDown { term, has_led } => {
                 self.catalogue.topics.follow();
                 self.leadership.replicas.left.clear();
                 // Their topics may be unknown to the next master.
-                let refusal = self.not_leader();
+                let refusal = self.leadership.not_leader(&self.turn);
                 for (to, ..) in self.answers.copies.abandon() {
                     actions.push(Action::Reply { to, response: refusal.to_response() });
                 }
@@ -101,21 +90,21 @@ impl Core {
 
     /// What time, the log and the links have brought.
     pub(in crate::broker) fn keep_replica(&mut self, actions: &mut Vec<Action>) {
-        let Some(replica) = self.replica() else { return };
+        let Some(replica) = self.leadership.replica() else { return };
         let (term, shown) = (replica.term(), replica.for_links().confirmed);
 
         let (now, revisions, links) = (self.turn.time.steady, self.revisions(), self.links(term));
-        let tables_copied = self.hands_over() && self.answers.copies.are_made(now, WHOLE_SET, revisions);
+        let tables_copied = self.leadership.hands_over() && self.answers.copies.are_made(now, WHOLE_SET, revisions);
         let (view, log) = (&self.turn.view, &self.leadership.log);
         let ends = Ends { written: view.log_range().1, flushed: view.flushed() };
         let facts = Facts {
             ends,
-            durable: self.durable(),
+            durable: self.turn.durable(),
             last_epoch: Term(log.epoch_log.epochs().newest_before(ends.written).map_or(0, |epoch| epoch.number)),
-            newest_epoch: self.newest_epoch(),
+            newest_epoch: self.leadership.newest_epoch(),
             epochs_saved: log.epoch_log.is_saved(),
             has_room: view.has_room(),
-            is_linked: self.follows(),
+            is_linked: self.leadership.follows(),
             links: &links,
             producers_wait: !self.answers.waiters.is_empty(),
             tables_copied,
@@ -132,7 +121,7 @@ impl Core {
             // What parts keep in files of their own must survive both a power failure and an election.
             self.committed(end.min(ends.flushed), actions);
         }
-        let presence = self.presence();
+        let presence = self.leadership.presence();
         self.leadership.part.present(presence, actions);
     }
 
@@ -145,16 +134,6 @@ impl Core {
             Some(Link { slave, held: session.acknowledged, has_tables })
         };
         sessions.filter_map(link).collect()
-    }
-
-    pub(in crate::broker) fn newest_epoch(&self) -> Term {
-        Term(self.leadership.log.epoch_log.epochs().newest().map_or(0, |epoch| epoch.number))
-    }
-
-    /// The slaves that must have a new topic or group before anybody is told, under a Controller.
-    pub(in crate::broker) fn slaves_for_tables(&self, is_message: bool) -> Option<usize> {
-        let mode = self.turn.config.controller_mode.as_ref()?;
-        (mode.all_ack || !is_message).then_some(WHOLE_SET)
     }
 
     pub(in crate::broker) fn replica_answered(
@@ -184,20 +163,6 @@ impl Core {
         self.keep_replica(actions);
     }
 
-    /// The log is this replica's own from `end` on: its epoch begins.
-    pub(in crate::broker) fn open_epoch(&mut self, end: PhysicalOffset) {
-        let Some(replica) = &mut self.leadership.replica else { return };
-        replica.led(end);
-        let (Term(number), epochs) = (replica.term(), &mut self.leadership.log.epoch_log);
-        match epochs.epochs().newest() {
-            // From the start of an older log, or an empty slave would get nothing of it.
-            None => epochs.begin(Epoch { number, start: self.turn.view.log_range().0 }),
-            Some(newest) if newest.number < number => epochs.begin(Epoch { number, start: end }),
-            // Java's Controller counts from 1, whatever the log has.
-            Some(_) => epochs.lead(end),
-        }
-    }
-
     /// The first record of the epoch is in the log, or a full disk has refused it: consumers need a master then, too.
     pub(in crate::broker) fn replica_marked(&mut self, term: Term, actions: &mut Vec<Action>) {
         if self.leadership.replica.as_mut().is_some_and(|replica| replica.marked(term)) {
@@ -209,10 +174,46 @@ impl Core {
             self.lead_group(self.turn.time.wall, term, actions);
         }
     }
+}
+
+impl Leadership {
+    /// Its part under a Controller.
+    #[must_use]
+    pub fn replica(&self) -> Option<&Replica> {
+        self.replica.as_deref()
+    }
+
+    /// Whether it is under a Controller and may not write now.
+    pub(in crate::broker) fn is_fenced(&self, turn: &Turn) -> bool {
+        self.replica().is_some_and(|replica| !replica.may_write(turn.time.steady))
+    }
+
+    /// Whether it is a master that makes way for another one.
+    pub(in crate::broker) fn hands_over(&self) -> bool {
+        self.replica().and_then(Replica::as_master).is_some_and(|master| master.has_told_slaves)
+    }
+
+    pub(in crate::broker) fn newest_epoch(&self) -> Term {
+        Term(self.log.epoch_log.epochs().newest().map_or(0, |epoch| epoch.number))
+    }
+
+    /// The log is this replica's own from `end` on: its epoch begins.
+    pub(in crate::broker) fn open_epoch(&mut self, turn: &Turn, end: PhysicalOffset) {
+        let Some(replica) = &mut self.replica else { return };
+        replica.led(end);
+        let (Term(number), epochs) = (replica.term(), &mut self.log.epoch_log);
+        match epochs.epochs().newest() {
+            // From the start of an older log, or an empty slave would get nothing of it.
+            None => epochs.begin(Epoch { number, start: turn.view.log_range().0 }),
+            Some(newest) if newest.number < number => epochs.begin(Epoch { number, start: end }),
+            // Java's Controller counts from 1, whatever the log has.
+            Some(_) => epochs.lead(end),
+        }
+    }
 
     /// The master of this term says what consumers may see.
     pub(in crate::broker) fn master_confirms(&mut self, term: Term, end: PhysicalOffset, actions: &mut Vec<Action>) {
-        if let Some(replica) = self.leadership.replica.as_mut().filter(|replica| replica.follows_in(term)) {
+        if let Some(replica) = self.replica.as_mut().filter(|replica| replica.follows_in(term)) {
             replica.confirm(end);
             actions.push(Action::Commit { end });
         }
@@ -220,20 +221,32 @@ impl Core {
 
     /// NOTIFY_BROKER_ROLE_CHANGED (1008). As in Java, a broker without a Controller takes it without effect.
     pub(in crate::broker) fn role_changed(&mut self) -> Command {
-        if let Some(replica) = &mut self.leadership.replica {
+        if let Some(replica) = &mut self.replica {
             replica.hurry();
         }
         ok()
     }
+}
 
-    /// What replicas of ours add to EXCHANGE_BROKER_HA_INFO (906).
-    pub(in crate::broker) fn greet_replica(&mut self, question: &Command, answer: &mut Command) {
-        let (Some(replica), Ok(other)) = (&mut self.leadership.replica, ReplicaGreeting::decode(&question.ext)) else {
-            return;
-        };
-        replica.greeted(&other).encode(&mut answer.ext);
-        if replica.leads() && !other.promise {
-            self.answers.copies.expect_watch(self.turn.time.steady, other.broker_id);
-        }
+/// The slaves that must have a new topic or group before anybody is told, under a Controller.
+pub(in crate::broker) fn slaves_for_tables(turn: &Turn, is_message: bool) -> Option<usize> {
+    let mode = turn.config.controller_mode.as_ref()?;
+    (mode.all_ack || !is_message).then_some(WHOLE_SET)
+}
+
+/// What replicas of ours add to EXCHANGE_BROKER_HA_INFO (906).
+pub(in crate::broker) fn greet_replica(
+    leadership: &mut Leadership,
+    answers: &mut Answers,
+    turn: &Turn,
+    question: &Command,
+    answer: &mut Command,
+) {
+    let (Some(replica), Ok(other)) = (&mut leadership.replica, ReplicaGreeting::decode(&question.ext)) else {
+        return;
+    };
+    replica.greeted(&other).encode(&mut answer.ext);
+    if replica.leads() && !other.promise {
+        answers.copies.expect_watch(turn.time.steady, other.broker_id);
     }
 }

@@ -20,7 +20,7 @@
 //!
 //! Must not know: sockets, how the Controllers agree.
 
-mod entry;
+pub(super) mod entry;
 mod files;
 mod lease;
 mod master;

@@ -5,6 +5,8 @@
 //! is now:   `Turn::role` and `Turn::identity`, which nobody else writes
 //! ```
 //!
+//! Its methods stand with their subject: role/, raft/, controlled/, catch_up/, replicas.rs, queue_ends.rs.
+//!
 //! Must not know: clients, topics, offsets, delay levels, who waits for an answer.
 
 use super::catch_up::CatchUp;
@@ -35,6 +37,8 @@ pub struct Leadership {
     pub(super) offsets_at: Moment,
     /// A member whose broker is to stop.
     pub(super) leaving: Option<Leaving>,
+    /// The end of the log at the start.
+    pub(super) initial_end: PhysicalOffset,
 }
 
 impl Leadership {

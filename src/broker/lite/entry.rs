@@ -54,7 +54,7 @@ pub(in crate::broker) fn request(
     command: &Command,
     actions: &mut Vec<Action>,
 ) -> Result<Outcome, Error> {
-    let delivers = core.begins_deliveries();
+    let delivers = core.leadership.begins_deliveries(&core.turn);
     let (lite, parts) = &mut split(core, actions);
     match command.code {
         request::GET_BROKER_LITE_INFO..=request::TRIGGER_LITE_DISPATCH => lite.inform(parts, to, command),
@@ -169,7 +169,7 @@ impl Lite {
 
 /// A message can be read in the queue of a lite topic.
 pub(in crate::broker) fn arrived(core: &mut Core, arrival: &Arrival) {
-    if !core.delivers() {
+    if !core.leadership.delivers(&core.turn) {
         return;
     }
     // Who is past it was so in a queue that has expired since, or in a longer log.
@@ -204,7 +204,7 @@ pub(in crate::broker) fn upkeep(core: &mut Core, actions: &mut Vec<Action>) {
     if core.lite.subscriptions.subscribers.is_empty() && core.lite.next_deadline().is_none() {
         return;
     }
-    let delivers = core.begins_deliveries();
+    let delivers = core.leadership.begins_deliveries(&core.turn);
     let (lite, mut parts) = split(core, actions);
     if delivers {
         lite.serve(&mut parts);

@@ -1,19 +1,15 @@
 //! A master's table becomes the slave's.
 
 use crate::broker::action::{Action, ConfigFile};
+use crate::broker::catalogue::Catalogue;
 use crate::broker::catalogue::table::Table as _;
 use crate::broker::core::Core;
+use crate::broker::leadership::Leadership;
 use crate::protocol::ids::Millis;
 
 use super::Fetched;
 
 impl Core {
-    /// Whether a topic that the master of this epoch lacks may be unknown to it rather than deleted. One of ours has deleted what it has listed before.
-    fn may_never_have_known(&self, epoch: i64) -> bool {
-        let is_new = epoch != self.catalogue.topics.version().state_version;
-        self.replica().is_some_and(|replica| is_new || replica.for_links().master_is_java)
-    }
-
     /// Takes a table of the master over. Nothing happens when this broker has become a master meanwhile.
     pub(in crate::broker) fn adopt(&mut self, now: Millis, fetched: Fetched, actions: &mut Vec<Action>) {
         if !self.turn.is_slave() {
@@ -21,16 +17,18 @@ impl Core {
         }
         match fetched {
             Fetched::Topics(table)
-                if !self.may_adopt(table.data_version.state_version, self.catalogue.topics.position()) => {}
+                if !self.leadership.may_adopt(table.data_version.state_version, self.catalogue.topics.position()) => {}
             Fetched::Groups(table)
-                if !self.may_adopt(table.data_version.state_version, self.catalogue.groups.position()) => {}
+                if !self.leadership.may_adopt(table.data_version.state_version, self.catalogue.groups.position()) => {}
             // Its queues go where the log says so.
             Fetched::Topics(table) if self.leadership.log.member.is_some() => {
                 self.catalogue.topics.adopt(table);
                 self.catalogue.tables.copied(ConfigFile::Topics);
             }
             // A master may have been elected before it heard of a topic; it has the messages, and so they stay here too.
-            Fetched::Topics(table) if self.may_never_have_known(table.data_version.state_version) => {
+            Fetched::Topics(table)
+                if may_never_have_known(&self.catalogue, &self.leadership, table.data_version.state_version) =>
+            {
                 for topic in self.catalogue.topics.adopt(table) {
                     tracing::info!(broker = %self.turn.identity, %topic, "the master has no such topic; its messages stay");
                     self.forget_settings(&topic, actions);
@@ -62,4 +60,10 @@ impl Core {
             }
         }
     }
+}
+
+/// Whether a topic that the master of this epoch lacks may be unknown to it rather than deleted. One of ours has deleted what it has listed before.
+fn may_never_have_known(catalogue: &Catalogue, leadership: &Leadership, epoch: i64) -> bool {
+    let is_new = epoch != catalogue.topics.version().state_version;
+    leadership.replica().is_some_and(|replica| is_new || replica.for_links().master_is_java)
 }

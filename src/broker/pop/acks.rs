@@ -106,7 +106,7 @@ impl Tenure {
         may_be
     }
 
-    pub fn change_invisible_time(&mut self, command: &Command, cx: &mut Context<'_>) -> Result<Command, Error> {
+    pub fn change_invisible_time(&mut self, command: &Command, cx: &Context<'_>) -> Result<Command, Error> {
         let header = ChangeInvisibleRequest::decode(&command.ext)?;
         let (offset, now) = (header.offset, cx.turn.time);
         let named = stamp_of(header.extra_info, group_queue(header.topic, header.consumer_group, header.queue_id, cx))?;

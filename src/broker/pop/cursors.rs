@@ -39,7 +39,7 @@ impl Tenure {
     }
 
     /// The group goes on where the table of offsets says. Ordered messages in flight are forgotten; others still come again, as in Java.
-    pub fn follow_offset(&mut self, queue: &GroupQueue, cx: &mut Context<'_>) {
+    pub fn follow_offset(&mut self, queue: &GroupQueue, cx: &Context<'_>) {
         let Some(offset) = cx.consumption.offsets.committed(&queue.pair, queue.id) else { return self.forget(queue) };
         let cursor = self.leases.cursor_mut(queue);
         (cursor.next, cursor.committed) = (offset.max(QueueOffset(0)), Some(offset));
@@ -60,7 +60,7 @@ impl Tenure {
         self.polls.void_read(&queue.pair);
     }
 
-    pub fn heed(&mut self, notice: &Notice, cx: &mut Context<'_>) {
+    pub fn heed(&mut self, notice: &Notice, cx: &Context<'_>) {
         match notice {
             Notice::Reset(queue) if self.leases.cursor(queue).is_some() => self.follow_offset(queue, cx),
             Notice::Reset(_) => {}

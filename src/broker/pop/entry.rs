@@ -9,6 +9,7 @@ use crate::broker::answers::waiters::Goal;
 use crate::broker::answers::{After, Answer};
 use crate::broker::core::{Client, Core};
 use crate::broker::error::Error;
+use crate::broker::raft::tables::write_changes;
 use crate::broker::turn::Turn;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Moment, PhysicalOffset};
@@ -34,7 +35,7 @@ pub fn request(
     command: &mut Command,
     actions: &mut Vec<Action>,
 ) -> Result<(), Error> {
-    if !core.begins_deliveries() {
+    if !core.leadership.begins_deliveries(&core.turn) {
         return Err(Error::SlaveDoesNotPop { broker: core.turn.identity.name.clone() });
     }
     let (pops, mut cx) = split(core, actions);
@@ -62,7 +63,7 @@ pub fn scanned(core: &mut Core, scanned: Scanned, actions: &mut Vec<Action>) {
 
 /// Does what follows from the requests and scans of a turn, and from the time.
 pub fn upkeep(core: &mut Core, actions: &mut Vec<Action>) {
-    let (delivers, before) = (core.delivers(), actions.len());
+    let (delivers, before) = (core.leadership.delivers(&core.turn), actions.len());
     let (pops, mut cx) = split(core, actions);
     pops.follow_role(delivers, &mut cx);
     if let Some(tenure) = &mut pops.tenure {
@@ -85,7 +86,7 @@ pub fn upkeep(core: &mut Core, actions: &mut Vec<Action>) {
     let (answers, is_safe) = (std::mem::take(&mut tenure.journal.answers), tenure.journal.end <= progress.reached);
     let end = if is_safe { PhysicalOffset(0) } else { core.turn.view.log_range().1 };
     answer(core, answers, end, actions);
-    core.write_changes(core.turn.time.wall, before, actions);
+    write_changes(&mut core.catalogue, &core.leadership, &core.turn, core.turn.time.wall, before, actions);
 }
 
 /// An append has ended.
@@ -118,7 +119,7 @@ pub fn appended(core: &mut Core, written: Written, result: Result<Appended, Erro
 pub fn needed_from(core: &Core) -> Option<PhysicalOffset> {
     let Some(tenure) = core.pops.tenure.as_ref().filter(|tenure| tenure.is_loaded) else {
         // A master copies forward for those who follow it. Anybody else may be the next to serve, and does not know yet what it needs.
-        let may_serve = core.delivers() || core.leadership.replicas.following.is_none();
+        let may_serve = core.leadership.delivers(&core.turn) || core.leadership.replicas.following.is_none();
         let has_unread = || ReviveLog::new(&core.turn).has_unfinished(&core.turn.view, &core.consumption.offsets);
         return (may_serve && has_unread()).then_some(PhysicalOffset(0));
     };
@@ -140,7 +141,11 @@ fn goal(core: &Core) -> Goal {
     let alone = Goal { flush: core.turn.waits_for_flush(), ..Goal::default() };
     let gap_max = core.turn.config.replication.max_gap_not_in_sync;
     let is_near = |held: PhysicalOffset| held.0 > 0 && core.turn.view.log_range().1 - held < gap_max;
-    core.goal(true).ok().filter(|goal| is_near(core.leadership.held_by(goal.replicas))).unwrap_or(alone)
+    core.leadership
+        .goal(&core.turn, true)
+        .ok()
+        .filter(|goal| is_near(core.leadership.held_by(goal.replicas)))
+        .unwrap_or(alone)
 }
 
 /// Up to where the log is as safe as that.
@@ -156,7 +161,11 @@ fn reached(core: &Core, goal: Goal) -> PhysicalOffset {
 fn progress(core: &Core) -> Progress {
     let (view, reached) = (&core.turn.view, reached(core, goal(core)));
     Progress {
-        safe: if core.turn.is_slave() { PhysicalOffset(i64::MAX) } else { core.safe_end().min(reached) },
+        safe: if core.turn.is_slave() {
+            PhysicalOffset(i64::MAX)
+        } else {
+            core.leadership.safe_end(&core.turn).min(reached)
+        },
         reached,
         has_waiters: !core.answers.waiters.is_empty(),
         timers_fired: view.timers_delivered_until().min(core.turn.time.wall),

@@ -6,10 +6,16 @@ use super::table_record::system_message;
 use super::{MARKER_TOPIC, Member, PENDING_MAX, RaftStatus};
 use crate::broker::action::{Action, AfterAppend};
 use crate::broker::answering::Safer;
+use crate::broker::answers::Answers;
+use crate::broker::catalogue::Catalogue;
 use crate::broker::core::Core;
 use crate::broker::error::Error;
-use crate::broker::turn::first_role;
-use crate::config::{Dledger, FlushDiskType, Role};
+use crate::broker::leadership::Leadership;
+use crate::broker::raft::offsets::{log_offsets, offsets_deadline};
+use crate::broker::raft::tables::{forget_changes, inherit_topics};
+use crate::broker::role::resume_delays;
+use crate::broker::turn::{Turn, first_role};
+use crate::config::{Dledger, Role};
 use crate::protocol::ids::{BrokerId, Millis, Moment, Now, PhysicalOffset};
 use crate::protocol::raft::{MemberId, Term};
 use crate::protocol::requests::Needs;
@@ -30,29 +36,6 @@ pub(in crate::broker) fn member_of(replica: Replica) -> Option<MemberId> {
 }
 
 impl Core {
-    /// Takes part in a DLedger group from now on.
-    pub fn take_part(&mut self, member: Member) {
-        self.leadership.log.member = Some(member);
-    }
-
-    /// Its part in its DLedger group.
-    #[must_use]
-    pub fn in_group(&self) -> Option<&Member> {
-        self.leadership.log.member.as_ref()
-    }
-
-    /// What is configured of its group.
-    #[must_use]
-    pub fn dledger_config(&self) -> Option<&Dledger> {
-        self.turn.config.dledger.as_ref()
-    }
-
-    /// What the container is told of a member.
-    #[must_use]
-    pub fn raft_status(&self) -> Option<RaftStatus> {
-        self.leadership.log.member.as_ref().map(Member::raft_status)
-    }
-
     /// Everything that follows happens then; what the wall clock says.
     pub(in crate::broker) fn elapse(&mut self, now: Now) -> Millis {
         self.turn.time = now;
@@ -68,12 +51,12 @@ impl Core {
     pub fn member_deadline(&self) -> Option<Moment> {
         let member = self.leadership.log.member.as_ref()?;
         let leaves = self.leadership.leaving.map_or(Moment(i64::MAX), |leaving| leaving.until);
-        Some(member.next_deadline().min(self.offsets_deadline()).min(leaves))
+        Some(member.next_deadline().min(offsets_deadline(&self.consumption, &self.leadership)).min(leaves))
     }
 
     /// Something has happened to the member.
     pub(in crate::broker) fn raft_event(&mut self, now: Millis, event: Event, actions: &mut Vec<Action>) {
-        let (extent, mut effects) = (self.extent(), Vec::new());
+        let (extent, mut effects) = (extent(&self.turn), Vec::new());
         self.leadership.log.hear(extent, event, &mut effects);
         self.obey(now, effects, actions);
     }
@@ -84,11 +67,11 @@ impl Core {
             return;
         }
         let mut effects = Vec::new();
-        self.leadership.log.upkeep(self.extent(), &mut effects);
+        self.leadership.log.upkeep(extent(&self.turn), &mut effects);
         self.obey(now, std::mem::take(&mut effects), actions);
-        self.log_offsets(now, actions);
+        log_offsets(&mut self.consumption, &mut self.leadership, &self.turn, now, actions);
         if let Some(config) = &self.turn.config.dledger {
-            self.leadership.log.wish(self.extent(), config, &mut effects);
+            self.leadership.log.wish(extent(&self.turn), config, &mut effects);
         }
         self.obey(now, effects, actions);
     }
@@ -110,7 +93,7 @@ impl Core {
                     self.leadership.replicas.following = None;
                     actions.push(Action::FollowMember { term, leader, requests: None });
                 }
-                Effect::Mark { term, text } => actions.push(self.marker(term, text)),
+                Effect::Mark { term, text } => actions.push(marker(&self.turn, term, text)),
                 Effect::Leads { term } => self.lead_group(now, term, actions),
                 Effect::Members { membership } => {
                     tracing::info!(broker = %self.turn.identity, ?membership, "the members of the group have changed");
@@ -118,13 +101,6 @@ impl Core {
                 Effect::Fail { reason } => actions.push(Action::Fail { reason }),
             }
         }
-    }
-
-    /// Appends the first record of a term.
-    pub(in crate::broker) fn marker(&self, term: Term, text: String) -> Action {
-        let message =
-            system_message(MARKER_TOPIC, self.turn.time.wall, self.turn.store_host(), String::new(), text.into());
-        Action::Append { messages: Append { messages: smallvec![message] }, then: AfterAppend::Marker { term } }
     }
 
     /// Leads no more: whoever waits is told, and nothing of this time is given out as if it were the group's.
@@ -135,8 +111,8 @@ impl Core {
         actions: &mut Vec<Action>,
     ) {
         actions.push(Action::FollowLog);
-        self.forget_changes(now);
-        self.refuse_waiting(&self.not_leader(), actions);
+        forget_changes(&mut self.catalogue, now);
+        self.refuse_waiting(&self.leadership.not_leader(&self.turn), actions);
         if !has_led {
             return;
         }
@@ -150,7 +126,7 @@ impl Core {
         self.clients.locks.clear();
         self.schedule.delays.restart();
         let (role, id) = first_role(&self.turn.config);
-        self.turn.becomes(role, self.replica().and_then(|replica| replica.id()).unwrap_or(id));
+        self.turn.becomes(role, self.leadership.replica().and_then(|replica| replica.id()).unwrap_or(id));
         actions.push(Action::Announce);
     }
 
@@ -163,7 +139,7 @@ impl Core {
         actions: &mut Vec<Action>,
     ) {
         let result = result.map(|appended| appended.end).map_err(|error| error.to_string());
-        let (extent, mut effects) = (self.extent(), Vec::new());
+        let (extent, mut effects) = (extent(&self.turn), Vec::new());
         self.leadership.log.marked(extent, marked, result, &mut effects);
         self.obey(now, effects, actions);
     }
@@ -172,27 +148,13 @@ impl Core {
     pub(in crate::broker) fn lead_group(&mut self, now: Millis, term: Term, actions: &mut Vec<Action>) {
         self.turn.becomes(Role::SyncMaster, BrokerId::MASTER);
         tracing::info!(broker = %self.turn.identity, %term, "leads its group");
-        if self.in_group().is_some() {
-            self.inherit_topics(now);
+        if self.leadership.in_group().is_some() {
+            inherit_topics(&mut self.catalogue, &self.turn, now);
             self.consumption.offsets.log_changes(true);
         }
         self.schedule.delays.restart();
-        self.resume_delays();
+        resume_delays(&mut self.schedule, &self.leadership, &self.turn);
         actions.push(Action::Announce);
-    }
-
-    /// The log as its group has to know it.
-    fn extent(&self) -> Extent {
-        let end = self.turn.view.log_range().1;
-        Extent { end, durable: self.durable(), has_room: self.turn.view.has_room() }
-    }
-
-    /// Up to where the log is as safe as the flush mode promises.
-    pub(in crate::broker) fn durable(&self) -> PhysicalOffset {
-        match self.turn.flush_disk_type() {
-            FlushDiskType::Sync => self.turn.view.flushed(),
-            FlushDiskType::Async => self.turn.view.log_range().1,
-        }
     }
 
     /// A follower has made its link anew: it may have lost what it had, and says so itself.
@@ -240,70 +202,11 @@ impl Core {
         self.raft_event(now, event, actions);
     }
 
-    /// Whether what a link brings belongs into the log: a link of the present term, within a DLedger group.
-    #[must_use]
-    pub fn follows_in(&self, link: Option<Term>) -> bool {
-        if let Some(replica) = self.replica() {
-            return link.is_some_and(|term| replica.follows_in(term));
-        }
-        match (&self.leadership.log.member, link) {
-            (None, None) => true,
-            (Some(member), Some(term)) => member.follows_in(term),
-            _ => false,
-        }
-    }
-
     /// The group has everything below.
     pub(in crate::broker) fn committed(&mut self, end: PhysicalOffset, actions: &mut Vec<Action>) {
         actions.push(Action::Commit { end });
         self.log_is_safer(Safer::Committed(end), actions);
         self.schedule.delays.flushed(end);
-    }
-
-    /// A message that was appended while this member led, and is not its to answer for now, is as good as not appended.
-    pub(in crate::broker) fn as_led(&self, result: Result<Appended, AppendError>) -> Result<Appended, Error> {
-        match &self.leadership.log.member {
-            Some(member) if !member.leads() => Err(self.not_leader()),
-            None if self.replica().is_some_and(|replica| !replica.leads()) => Err(self.not_leader()),
-            _ => result.map_err(Error::Append),
-        }
-    }
-
-    /// Refuses what only a leader may do that is sure to be the only one.
-    pub(in crate::broker) fn check_member(&self, needs: Needs) -> Result<(), Error> {
-        if !matches!(needs, Needs::Write | Needs::GiveBack | Needs::Tables | Needs::Lock) {
-            return Ok(());
-        }
-        if self.is_fenced() {
-            return Err(self.not_leader());
-        }
-        let Some(member) = &self.leadership.log.member else { return Ok(()) };
-        if !(member.is_sure_to_lead()) {
-            return Err(self.not_leader());
-        }
-        let is_full = self.answers.waiters.len() >= PENDING_MAX || self.catalogue.tables.is_full();
-        if is_full && needs != Needs::Lock {
-            let reason =
-                format!("{PENDING_MAX} messages or changes of tables wait to be committed by the group, try again");
-            return Err(Error::Busy { reason });
-        }
-        Ok(())
-    }
-
-    /// Who leads instead, as far as known.
-    pub(in crate::broker) fn not_leader(&self) -> Error {
-        if let Some(replica) = self.replica() {
-            return Error::NotMaster { broker: self.turn.identity.name.clone(), status: replica.status().to_string() };
-        }
-        let raft_status = self.raft_status();
-        Error::NotLeader {
-            broker: self.turn.identity.name.clone(),
-            member: self.leadership.log.member.as_ref().map(|member| member.me().to_string()).unwrap_or_default(),
-            term: raft_status.map_or(0, |raft_status| raft_status.term.0),
-            leader: raft_status
-                .and_then(|raft_status| raft_status.leader)
-                .map_or_else(|| "nobody that is known".to_owned(), |leader| leader.to_string()),
-        }
     }
 
     /// Other voters in `dLegerPeers`: the leader takes one step, or says why not. Elsewhere only the addresses change.
@@ -320,4 +223,104 @@ impl Core {
         self.raft_event(now, Event::Change { change }, actions);
         Ok(())
     }
+}
+
+impl Leadership {
+    /// Takes part in a DLedger group from now on.
+    pub fn take_part(&mut self, member: Member) {
+        self.log.member = Some(member);
+    }
+
+    /// Its part in its DLedger group.
+    #[must_use]
+    pub fn in_group(&self) -> Option<&Member> {
+        self.log.member.as_ref()
+    }
+
+    /// What the container is told of a member.
+    #[must_use]
+    pub fn raft_status(&self) -> Option<RaftStatus> {
+        self.log.member.as_ref().map(Member::raft_status)
+    }
+
+    /// Whether what a link brings belongs into the log: a link of the present term, within a DLedger group.
+    #[must_use]
+    pub fn follows_in(&self, link: Option<Term>) -> bool {
+        if let Some(replica) = self.replica() {
+            return link.is_some_and(|term| replica.follows_in(term));
+        }
+        match (&self.log.member, link) {
+            (None, None) => true,
+            (Some(member), Some(term)) => member.follows_in(term),
+            _ => false,
+        }
+    }
+
+    /// A message that was appended while this member led, and is not its to answer for now, is as good as not appended.
+    pub(in crate::broker) fn as_led(
+        &self,
+        turn: &Turn,
+        result: Result<Appended, AppendError>,
+    ) -> Result<Appended, Error> {
+        match &self.log.member {
+            Some(member) if !member.leads() => Err(self.not_leader(turn)),
+            None if self.replica().is_some_and(|replica| !replica.leads()) => Err(self.not_leader(turn)),
+            _ => result.map_err(Error::Append),
+        }
+    }
+
+    /// Who leads instead, as far as known.
+    pub(in crate::broker) fn not_leader(&self, turn: &Turn) -> Error {
+        if let Some(replica) = self.replica() {
+            return Error::NotMaster { broker: turn.identity.name.clone(), status: replica.status().to_string() };
+        }
+        let raft_status = self.raft_status();
+        Error::NotLeader {
+            broker: turn.identity.name.clone(),
+            member: self.log.member.as_ref().map(|member| member.me().to_string()).unwrap_or_default(),
+            term: raft_status.map_or(0, |raft_status| raft_status.term.0),
+            leader: raft_status
+                .and_then(|raft_status| raft_status.leader)
+                .map_or_else(|| "nobody that is known".to_owned(), |leader| leader.to_string()),
+        }
+    }
+}
+
+/// Appends the first record of a term.
+pub(in crate::broker) fn marker(turn: &Turn, term: Term, text: String) -> Action {
+    let message = system_message(MARKER_TOPIC, turn.time.wall, turn.store_host(), String::new(), text.into());
+    Action::Append { messages: Append { messages: smallvec![message] }, then: AfterAppend::Marker { term } }
+}
+
+/// The log as its group has to know it.
+fn extent(turn: &Turn) -> Extent {
+    let end = turn.view.log_range().1;
+    Extent { end, durable: turn.durable(), has_room: turn.view.has_room() }
+}
+
+/// Refuses what only a leader may do that is sure to be the only one.
+pub(in crate::broker) fn check_member(
+    catalogue: &Catalogue,
+    leadership: &Leadership,
+    answers: &Answers,
+    turn: &Turn,
+    needs: Needs,
+) -> Result<(), Error> {
+    if !matches!(needs, Needs::Write | Needs::GiveBack | Needs::Tables | Needs::Lock) {
+        return Ok(());
+    }
+    if leadership.is_fenced(turn) {
+        return Err(leadership.not_leader(turn));
+    }
+    let Some(member) = &leadership.log.member else { return Ok(()) };
+    if !(member.is_sure_to_lead()) {
+        return Err(leadership.not_leader(turn));
+    }
+    let is_full = answers.waiters.len() >= PENDING_MAX || catalogue.tables.is_full();
+    if is_full && needs != Needs::Lock {
+        let reason =
+            format!("{PENDING_MAX} messages or changes of tables wait to be committed by the group, try again");
+        return Err(Error::Busy { reason });
+    }
+    Ok(())
 }

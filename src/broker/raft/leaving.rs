@@ -3,6 +3,8 @@
 //! that. A master goes on until its slaves have its log: one of them may be the next master.
 
 use crate::broker::core::Core;
+use crate::broker::leadership::Leadership;
+use crate::broker::turn::Turn;
 use crate::protocol::ids::{Moment, Now, PhysicalOffset};
 use crate::protocol::raft::MemberId;
 
@@ -36,7 +38,7 @@ impl Core {
     /// Whether a broker that is to stop may do so.
     #[must_use]
     pub fn may_stop(&self) -> bool {
-        let Some(member) = &self.leadership.log.member else { return self.slaves_have_all() };
+        let Some(member) = &self.leadership.log.member else { return self.leadership.slaves_have_all(&self.turn) };
         let Some(leaving) = self.leadership.leaving else { return true };
         let now = self.turn.time.steady;
         let (leader, end) = (member.raft().leader(), self.turn.view.log_range().1);
@@ -46,11 +48,13 @@ impl Core {
         };
         now >= leaving.until || leader.is_none() || leader != leaving.leader || member.leads() && is_replicated()
     }
+}
 
-    fn slaves_have_all(&self) -> bool {
-        let (end, gap_max) = (self.turn.view.log_range().1, self.turn.config.replication.max_gap_not_in_sync);
+impl Leadership {
+    fn slaves_have_all(&self, turn: &Turn) -> bool {
+        let (end, gap_max) = (turn.view.log_range().1, turn.config.replication.max_gap_not_in_sync);
         let is_coming = |held: PhysicalOffset| held < end && end - held < gap_max;
-        let is_late = self.leadership.replicas.leaves_at.is_none_or(|at| self.turn.time.steady >= at);
-        is_late || !self.leadership.log.progress.replicas().into_iter().any(is_coming)
+        let is_late = self.replicas.leaves_at.is_none_or(|at| turn.time.steady >= at);
+        is_late || !self.log.progress.replicas().into_iter().any(is_coming)
     }
 }

@@ -22,7 +22,7 @@
 pub(super) mod entry;
 mod file;
 pub(super) mod leaving;
-mod offsets;
+pub(super) mod offsets;
 pub(super) mod table_record;
 pub(super) mod tables;
 

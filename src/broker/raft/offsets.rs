@@ -21,8 +21,10 @@ use smallvec::smallvec;
 use super::Member;
 use super::table_record::system_message;
 use crate::broker::action::{Action, AfterAppend};
+use crate::broker::consumption::Consumption;
 use crate::broker::consumption::offsets::{OffsetTable, table_from_file, table_to_file};
-use crate::broker::core::Core;
+use crate::broker::leadership::Leadership;
+use crate::broker::turn::Turn;
 use crate::protocol::ids::{Millis, Moment, PhysicalOffset};
 use crate::protocol::json;
 use crate::protocol::record::{BodyCrc, RecordView};
@@ -35,88 +37,94 @@ const PAUSE_MILLIS: i64 = 500;
 /// Bytes of one record, about; more follows at once in another one.
 const RECORD_BYTES: usize = 32 << 10;
 
-impl Core {
-    /// What has changed goes into the log.
-    pub(super) fn log_offsets(&mut self, now: Millis, actions: &mut Vec<Action>) {
-        if self.leadership.log.member.is_none() {
-            return;
-        }
-        self.hold_dispatched();
-        let host = self.turn.store_host();
-        let Some(member) = &self.leadership.log.member else { return };
-        if !member.is_sure_to_lead()
-            || self.turn.time.steady < self.leadership.offsets_at
-            || !self.consumption.offsets.is_unlogged()
-        {
-            return;
-        }
-        let table = self.consumption.offsets.take_unlogged(RECORD_BYTES);
-        // Who leaves has no next turn.
-        let goes_on = self.consumption.offsets.is_unlogged() || self.leadership.leaving.is_some();
-        let pause = if goes_on { 0 } else { PAUSE_MILLIS };
-        self.leadership.offsets_at = self.turn.time.steady.plus(pause);
-        let body = json::to_java(&table_to_file(&table));
-        let message = system_message(topic_name::DLEDGER_OFFSETS, now, host, String::new(), body.into());
-        let messages = Append { messages: smallvec![message] };
-        actions.push(Action::Append { messages, then: AfterAppend::Offsets { table } });
+/// What has changed goes into the log.
+pub(super) fn log_offsets(
+    consumption: &mut Consumption,
+    leadership: &mut Leadership,
+    turn: &Turn,
+    now: Millis,
+    actions: &mut Vec<Action>,
+) {
+    if leadership.log.member.is_none() {
+        return;
     }
+    hold_dispatched(consumption, turn);
+    let host = turn.store_host();
+    let Some(member) = &leadership.log.member else { return };
+    if !member.is_sure_to_lead() || turn.time.steady < leadership.offsets_at || !consumption.offsets.is_unlogged() {
+        return;
+    }
+    let table = consumption.offsets.take_unlogged(RECORD_BYTES);
+    // Who leaves has no next turn.
+    let goes_on = consumption.offsets.is_unlogged() || leadership.leaving.is_some();
+    let pause = if goes_on { 0 } else { PAUSE_MILLIS };
+    leadership.offsets_at = turn.time.steady.plus(pause);
+    let body = json::to_java(&table_to_file(&table));
+    let message = system_message(topic_name::DLEDGER_OFFSETS, now, host, String::new(), body.into());
+    let messages = Append { messages: smallvec![message] };
+    actions.push(Action::Append { messages, then: AfterAppend::Offsets { table } });
+}
 
-    /// What is dispatched was applied before anything else happens.
-    pub(super) fn hold_dispatched(&mut self) {
-        self.consumption
-            .offsets
-            .hold_log_to(self.consumption.offsets.position().max(Some(self.turn.view.dispatched())));
-    }
+/// What is dispatched was applied before anything else happens.
+pub(super) fn hold_dispatched(consumption: &mut Consumption, turn: &Turn) {
+    consumption.offsets.hold_log_to(consumption.offsets.position().max(Some(turn.view.dispatched())));
+}
 
-    /// Their record was not written.
-    pub(in crate::broker) fn log_offsets_again(&mut self, table: &OffsetTable) {
-        self.consumption.offsets.log_again(table);
-        self.leadership.offsets_at = self.turn.time.steady.plus(PAUSE_MILLIS);
-    }
+/// Their record was not written.
+pub(in crate::broker) fn log_offsets_again(
+    consumption: &mut Consumption,
+    leadership: &mut Leadership,
+    turn: &Turn,
+    table: &OffsetTable,
+) {
+    consumption.offsets.log_again(table);
+    leadership.offsets_at = turn.time.steady.plus(PAUSE_MILLIS);
+}
 
-    /// When the next record is due.
-    pub(super) fn offsets_deadline(&self) -> Moment {
-        let due = self
-            .leadership
-            .log
-            .member
-            .as_ref()
-            .filter(|member| member.is_sure_to_lead() && self.consumption.offsets.is_unlogged());
-        due.map_or(Moment(i64::MAX), |_| self.leadership.offsets_at)
-    }
+/// When the next record is due.
+pub(super) fn offsets_deadline(consumption: &Consumption, leadership: &Leadership) -> Moment {
+    let due =
+        leadership.log.member.as_ref().filter(|member| member.is_sure_to_lead() && consumption.offsets.is_unlogged());
+    due.map_or(Moment(i64::MAX), |_| leadership.offsets_at)
+}
 
-    /// A record that is committed, or was found in the own log; `false` when it is none of these.
-    pub(super) fn apply_offsets(&mut self, start: PhysicalOffset, bytes: &Bytes) -> bool {
-        let Ok(record) = RecordView::parse(bytes, BodyCrc::Trust) else { return false };
-        if record.topic != topic_name::DLEDGER_OFFSETS {
-            return false;
+/// A record that is committed, or was found in the own log; `false` when it is none of these.
+pub(super) fn apply_offsets(
+    consumption: &mut Consumption,
+    leadership: &Leadership,
+    turn: &Turn,
+    start: PhysicalOffset,
+    bytes: &Bytes,
+) -> bool {
+    let Ok(record) = RecordView::parse(bytes, BodyCrc::Trust) else { return false };
+    if record.topic != topic_name::DLEDGER_OFFSETS {
+        return false;
+    }
+    if consumption.offsets.holds(start) || leadership.log.member.as_ref().is_some_and(Member::leads) {
+        return true;
+    }
+    match json::from_java::<BTreeMap<String, BTreeMap<String, i64>>>(record.body) {
+        Ok(table) => consumption.offsets.apply(table_from_file(table)),
+        Err(error) => {
+            tracing::error!(broker = %turn.identity, %start, %error, "consumer offsets in the log cannot be read");
         }
-        if self.consumption.offsets.holds(start) || self.leadership.log.member.as_ref().is_some_and(Member::leads) {
-            return true;
-        }
-        match json::from_java::<BTreeMap<String, BTreeMap<String, i64>>>(record.body) {
-            Ok(table) => self.consumption.offsets.apply(table_from_file(table)),
-            Err(error) => {
-                tracing::error!(broker = %self.turn.identity, %start, %error, "consumer offsets in the log cannot be read");
-            }
-        }
-        true
     }
+    true
+}
 
-    /// How much of the log, which ends at `end`, the file's table holds. Java and older releases write the file without saying so: what the log says
-    /// is older then. Without a file all of it counts.
-    pub(super) fn offsets_held(&mut self, end: PhysicalOffset) -> PhysicalOffset {
-        let is_lost = self.consumption.offsets.iter().next().is_none();
-        let held =
-            self.consumption.offsets.position().unwrap_or(if is_lost { PhysicalOffset(0) } else { end }).min(end);
-        self.consumption.offsets.hold_log_to(Some(held));
-        held
-    }
+/// How much of the log, which ends at `end`, the file's table holds. Java and older releases write the file without saying so: what the log says
+/// is older then. Without a file all of it counts.
+pub(super) fn offsets_held(consumption: &mut Consumption, end: PhysicalOffset) -> PhysicalOffset {
+    let is_lost = consumption.offsets.iter().next().is_none();
+    let held = consumption.offsets.position().unwrap_or(if is_lost { PhysicalOffset(0) } else { end }).min(end);
+    consumption.offsets.hold_log_to(Some(held));
+    held
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::broker::core::Core;
     use crate::broker::testing::Bench;
     use crate::protocol::ids::Now;
     use crate::quorum::testing::alone;
@@ -138,7 +146,7 @@ mod tests {
                 crate::protocol::ids::QueueOffset(offset),
             );
             let mut actions = Vec::new();
-            core.log_offsets(now.wall, &mut actions);
+            log_offsets(&mut core.consumption, &mut core.leadership, &core.turn, now.wall, &mut actions);
             matches!(actions[..], [Action::Append { then: AfterAppend::Offsets { .. }, .. }])
         };
         let (core, now) = (&mut bench.machine.core, bench.now);

@@ -3,6 +3,9 @@
 use crate::broker::action::{Action, Cleaning, RequestId};
 use crate::broker::core::{Client, Core};
 use crate::broker::error::Error;
+use crate::broker::requests::cleaning::{clean, clean_unused_topics};
+use crate::broker::requests::forward::{consume_directly, consumer_status, forward_running_info};
+use crate::broker::requests::ha::exchange_ha_info;
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::ids::Millis;
@@ -25,23 +28,31 @@ impl Core {
             request::DELETE_TOPIC_IN_BROKER => self.delete_topic(now, command, actions),
             request::UPDATE_BROKER_CONFIG => self.update_config(now, to, client, command, actions),
             request::INVOKE_BROKER_TO_RESET_OFFSET => self.reset_offset(now, to, client, command, actions),
-            request::GET_CONSUMER_RUNNING_INFO => self.forward_running_info(to, command, actions),
-            request::INVOKE_BROKER_TO_GET_CONSUMER_STATUS => self.consumer_status(to, command, actions),
-            request::CONSUME_MESSAGE_DIRECTLY => self.consume_directly(to, command, actions),
+            request::GET_CONSUMER_RUNNING_INFO => forward_running_info(&self.clients, to, command, actions),
+            request::INVOKE_BROKER_TO_GET_CONSUMER_STATUS => consumer_status(&self.clients, to, command, actions),
+            request::CONSUME_MESSAGE_DIRECTLY => {
+                consume_directly(&self.catalogue, &self.clients, &self.turn, to, command, actions)
+            }
             request::QUERY_ASSIGNMENT => {
                 let share = assignment::share(&self.clients, &self.consumption, &self.turn, command)?;
                 actions.push(Action::Assign { to, share });
                 Ok(Outcome::Later)
             }
-            request::GET_BROKER_HA_STATUS => Ok(self.ha_status().into()),
-            request::EXCHANGE_BROKER_HA_INFO => Ok(self.exchange_ha_info(command, actions)?.into()),
-            request::RESET_MASTER_FLUSH_OFFSET => Ok(self.reset_master_flush_offset(command)?.into()),
-            request::NOTIFY_BROKER_ROLE_CHANGED => Ok(self.role_changed().into()),
-            request::GET_BROKER_EPOCH_CACHE => Ok(self.epoch_cache().into()),
+            request::GET_BROKER_HA_STATUS => Ok(self.leadership.ha_status(&self.turn).into()),
+            request::EXCHANGE_BROKER_HA_INFO => {
+                Ok(exchange_ha_info(&mut self.leadership, &mut self.answers, &self.turn, command, actions)?.into())
+            }
+            request::RESET_MASTER_FLUSH_OFFSET => {
+                Ok(self.leadership.reset_master_flush_offset(&self.turn, command)?.into())
+            }
+            request::NOTIFY_BROKER_ROLE_CHANGED => Ok(self.leadership.role_changed().into()),
+            request::GET_BROKER_EPOCH_CACHE => Ok(self.leadership.epoch_cache(&self.turn).into()),
             request::GET_BROKER_CONFIG => Ok(self.show_config().into()),
-            request::CLEAN_EXPIRED_CONSUMEQUEUE => Ok(self.clean(Cleaning::Queues, actions)),
-            request::DELETE_EXPIRED_COMMITLOG => Ok(self.clean(Cleaning::Log, actions)),
-            request::CLEAN_UNUSED_TOPIC => Ok(self.clean_unused_topics(actions)),
+            request::CLEAN_EXPIRED_CONSUMEQUEUE => Ok(clean(&self.turn, Cleaning::Queues, actions)),
+            request::DELETE_EXPIRED_COMMITLOG => Ok(clean(&self.turn, Cleaning::Log, actions)),
+            request::CLEAN_UNUSED_TOPIC => {
+                Ok(clean_unused_topics(&self.catalogue, &mut self.stats, &self.turn, actions))
+            }
             _ => self.change_or_tell(command),
         }
     }

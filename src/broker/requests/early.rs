@@ -6,8 +6,11 @@
 use std::collections::VecDeque;
 
 use crate::broker::action::{Action, RequestId};
+use crate::broker::consumption::Consumption;
 use crate::broker::core::{Client, Core};
 use crate::broker::error::Error;
+use crate::broker::leadership::Leadership;
+use crate::broker::turn::Turn;
 use crate::protocol::command::Command;
 use crate::protocol::headers::offset::QueryConsumerOffsetRequest;
 use crate::protocol::ids::{Millis, Moment};
@@ -31,49 +34,12 @@ struct Question {
 }
 
 impl Core {
-    /// Whether the question is about the end of a queue that may be another one here than in the group.
-    pub(super) fn is_early(&self, needs: Needs, command: &Command) -> bool {
-        if !self.turn.config.is_elected() {
-            return false;
-        }
-        let is_about_ends = match needs {
-            Needs::Ends => true,
-            Needs::Position => QueryConsumerOffsetRequest::decode(&command.ext).is_ok_and(|header| {
-                self.consumption.offsets.get(header.topic, header.consumer_group, header.queue_id).is_none()
-            }),
-            _ => false,
-        };
-        is_about_ends && !self.knows_ends()
-    }
-
-    /// Whether the first record of the present term is shown, and with it all that was committed before.
-    fn knows_ends(&self) -> bool {
-        if let Some(replica) = self.replica() {
-            return !replica.leads() || replica.shows_all(self.turn.view.dispatched());
-        }
-        let Some(member) = &self.leadership.log.member else { return true };
-        let (term, leader) = (member.raft_status().term, member.raft_status().leader);
-        let is_in_touch = if leader == Some(member.me()) { member.is_sure_to_lead() } else { leader.is_some() };
-        let epoch = self.leadership.log.epoch_log.epochs().newest().filter(|epoch| epoch.number == term.0);
-        is_in_touch && epoch.is_some_and(|epoch| self.turn.view.dispatched() > epoch.start)
-    }
-
-    /// Has a question wait.
-    pub(super) fn ask_later(&mut self, to: RequestId, client: &Client, command: &mut Command) -> Result<(), Error> {
-        if self.early.0.len() >= WAITING_MAX {
-            return Err(not_known());
-        }
-        let (client, command) = (client.clone(), std::mem::take(command));
-        self.early.0.push_back(Question { to, client, command, asked: self.turn.time.steady });
-        Ok(())
-    }
-
     /// Answers questions that have waited, all of them or those that have waited too long.
     pub(in crate::broker) fn answer_early(&mut self, now: Millis, actions: &mut Vec<Action>) {
         if self.early.0.is_empty() {
             return;
         }
-        if self.knows_ends() {
+        if self.leadership.knows_ends(&self.turn) {
             for Question { to, client, command, .. } in std::mem::take(&mut self.early.0) {
                 self.request(now, to, &client, command, actions);
             }
@@ -84,12 +50,63 @@ impl Core {
             actions.push(Action::Reply { to, response: not_known().to_response() });
         }
     }
+}
 
-    /// When [`Core::answer_early`] has something to do.
-    pub(in crate::broker) fn early_deadline(&self) -> Option<Moment> {
-        let oldest = self.early.0.front()?;
-        Some(if self.knows_ends() { Moment(0) } else { oldest.asked.plus(WAIT_MILLIS) })
+impl Leadership {
+    /// Whether the first record of the present term is shown, and with it all that was committed before.
+    fn knows_ends(&self, turn: &Turn) -> bool {
+        if let Some(replica) = self.replica() {
+            return !replica.leads() || replica.shows_all(turn.view.dispatched());
+        }
+        let Some(member) = &self.log.member else { return true };
+        let (term, leader) = (member.raft_status().term, member.raft_status().leader);
+        let is_in_touch = if leader == Some(member.me()) { member.is_sure_to_lead() } else { leader.is_some() };
+        let epoch = self.log.epoch_log.epochs().newest().filter(|epoch| epoch.number == term.0);
+        is_in_touch && epoch.is_some_and(|epoch| turn.view.dispatched() > epoch.start)
     }
+}
+
+/// Whether the question is about the end of a queue that may be another one here than in the group.
+pub(super) fn is_early(
+    consumption: &Consumption,
+    leadership: &Leadership,
+    turn: &Turn,
+    needs: Needs,
+    command: &Command,
+) -> bool {
+    if !turn.config.is_elected() {
+        return false;
+    }
+    let is_about_ends = match needs {
+        Needs::Ends => true,
+        Needs::Position => QueryConsumerOffsetRequest::decode(&command.ext).is_ok_and(|header| {
+            consumption.offsets.get(header.topic, header.consumer_group, header.queue_id).is_none()
+        }),
+        _ => false,
+    };
+    is_about_ends && !leadership.knows_ends(turn)
+}
+
+/// Has a question wait.
+pub(super) fn ask_later(
+    early: &mut Early,
+    turn: &Turn,
+    to: RequestId,
+    client: &Client,
+    command: &mut Command,
+) -> Result<(), Error> {
+    if early.0.len() >= WAITING_MAX {
+        return Err(not_known());
+    }
+    let (client, command) = (client.clone(), std::mem::take(command));
+    early.0.push_back(Question { to, client, command, asked: turn.time.steady });
+    Ok(())
+}
+
+/// When [`Core::answer_early`] has something to do.
+pub(in crate::broker) fn early_deadline(leadership: &Leadership, early: &Early, turn: &Turn) -> Option<Moment> {
+    let oldest = early.0.front()?;
+    Some(if leadership.knows_ends(turn) { Moment(0) } else { oldest.asked.plus(WAIT_MILLIS) })
 }
 
 fn not_known() -> Error {

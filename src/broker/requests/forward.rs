@@ -17,8 +17,12 @@ use bytes::Bytes;
 
 use crate::broker::action::{Action, AfterRecord, ConfigFile, OffsetSearch, RequestId};
 use crate::broker::answers::Answer;
+use crate::broker::catalogue::Catalogue;
+use crate::broker::clients::Clients;
 use crate::broker::core::{Client, Core};
 use crate::broker::error::Error;
+use crate::broker::requests::pull::{moved, read_again};
+use crate::broker::turn::Turn;
 use crate::ordered::CollectMap;
 use crate::protocol::body::progress::{ConsumerStatusBody, ResetOffsetBody};
 use crate::protocol::codes::{request, response, version};
@@ -34,105 +38,6 @@ use super::stats_admin::queue as queue_of;
 use super::{Outcome, ok_json};
 
 impl Core {
-    /// GET_CONSUMER_RUNNING_INFO.
-    pub(super) fn forward_running_info(
-        &self,
-        to: RequestId,
-        command: &Command,
-        actions: &mut Vec<Action>,
-    ) -> Result<Outcome, Error> {
-        let header = ConsumerRunningInfoRequest::decode(&command.ext)?;
-        let client = self.member(header.consumer_group, header.client_id)?;
-        actions.push(Action::Call { to: client, command: forwarded(command), then: to });
-        Ok(Outcome::Later)
-    }
-
-    /// INVOKE_BROKER_TO_GET_CONSUMER_STATUS: every member of the group, or the one named, is asked for its progress. (Java asks
-    /// one after the other, 5 s each, which is as long as its tools wait for the whole answer.)
-    pub(super) fn consumer_status(
-        &self,
-        to: RequestId,
-        command: &Command,
-        actions: &mut Vec<Action>,
-    ) -> Result<Outcome, Error> {
-        let header = ConsumerStatusRequest::decode(&command.ext)?;
-        let members = self.clients.consumers.get(header.group).map(|group| &group.members);
-        let Some(members) = members.filter(|members| !members.is_empty()) else {
-            let reason = format!("No Any Consumer online in the consumer group: [{}]", header.group);
-            return Err(Error::Failed { reason });
-        };
-        if let Some(old) = members.values().find(|member| member.version < version::V3_0_7_SNAPSHOT) {
-            let reason = format!("the client does not support this feature. version={}", version::name(old.version));
-            return Err(Error::Failed { reason });
-        }
-        let wanted = header.client_address.filter(|client| !client.trim().is_empty());
-        let clients: Vec<(Arc<str>, ConnectionId)> = members
-            .iter()
-            .filter(|(_, member)| wanted.is_none_or(|wanted| *member.client_id == *wanted))
-            .map(|(connection, member)| (Arc::clone(&member.client_id), *connection))
-            .collect();
-        if clients.is_empty() {
-            actions.push(Action::Reply { to, response: progress_of(Vec::new()) });
-            return Ok(Outcome::Later);
-        }
-        let mut command = Command { code: request::GET_CONSUMER_STATUS_FROM_CLIENT, ..Command::default() };
-        ConsumerStatusRequest { topic: header.topic, group: header.group, client_address: None }
-            .encode(&mut command.ext);
-        actions.push(Action::CallAll { clients, command, then: to });
-        Ok(Outcome::Later)
-    }
-
-    /// CONSUME_MESSAGE_DIRECTLY: the message is read, then one client consumes it.
-    pub(super) fn consume_directly(
-        &self,
-        to: RequestId,
-        command: &Command,
-        actions: &mut Vec<Action>,
-    ) -> Result<Outcome, Error> {
-        let header = ConsumeDirectlyRequest::decode(&command.ext)?;
-        let client = self.member(header.consumer_group, header.client_id.unwrap_or_default())?;
-        let id = header.msg_id.unwrap_or_default();
-        let (_, at) = message_id::decode(id).ok_or_else(|| Error::Failed {
-            reason: format!("msgId {id:?} is no offset message id: 32 or 56 hexadecimal digits"),
-        })?;
-        let mut request = forwarded(command);
-        request.ext.set("brokerName", &self.turn.identity.name);
-        if let Some((_, topic)) = header.topic.and_then(|topic| self.catalogue.topics.get(topic)) {
-            request.ext.set("topicSysFlag", topic.topic_sys_flag);
-        }
-        if let Some((_, group)) = self.catalogue.groups.get(header.consumer_group) {
-            request.ext.set("groupSysFlag", group.group_sys_flag);
-        }
-        let then = AfterRecord::ConsumeDirectly { to, client, command: Box::new(request) };
-        actions.push(Action::ReadRecord { at, then });
-        Ok(Outcome::Later)
-    }
-
-    /// The message of a CONSUME_MESSAGE_DIRECTLY was read, or is not there.
-    pub(in crate::broker) fn consume_directly_found(
-        &self,
-        to: RequestId,
-        client: ConnectionId,
-        command: Command,
-        record: Result<Option<Bytes>, String>,
-        actions: &mut Vec<Action>,
-    ) -> Result<(), Error> {
-        let record = record.map_err(|reason| Error::Read { reason })?.ok_or_else(|| {
-            let id = command.ext.get("msgId").unwrap_or_default();
-            Error::Failed { reason: format!("no message has the msgId {id}, or it has been deleted") }
-        })?;
-        let command = Command { body: record.into(), ..command };
-        actions.push(Action::Call { to: client, command, then: to });
-        Ok(())
-    }
-
-    fn member(&self, group: &str, client_id: &str) -> Result<ConnectionId, Error> {
-        let members = self.clients.consumers.get(group).map(|group| &group.members);
-        let found = members.and_then(|members| members.iter().find(|(_, member)| &*member.client_id == client_id));
-        let found = found.map(|(connection, _)| *connection);
-        found.ok_or_else(|| Error::Failed { reason: format!("The Consumer <{group}> <{client_id}> not online") })
-    }
-
     /// INVOKE_BROKER_TO_RESET_OFFSET: to an offset of one queue, or to a time.
     pub(super) fn reset_offset(
         &mut self,
@@ -200,22 +105,121 @@ impl Core {
     ) {
         let OffsetSearch { to, group, topic, .. } = search;
         tracing::info!(broker = %self.turn.identity, %group, %topic, ?offsets, "group moved by an administrator");
-        let mut moved = BTreeMap::new();
+        let mut table = BTreeMap::new();
         for (queue, offset) in offsets {
             self.consumption.offsets.reset(now, topic, group, *queue, *offset);
             self.pops.group_reset(topic, group, *queue);
-            moved.insert(queue_of(&self.turn, topic, queue.0), offset.0);
+            table.insert(queue_of(&self.turn, topic, queue.0), offset.0);
         }
         for pull in self.consumption.pending_pulls.release_group(topic, group) {
             match self.consumption.offsets.take_reset(topic, group, pull.queue) {
-                Some(offset) => actions.push(Action::Reply { to: pull.to, response: self.moved(&pull, offset) }),
-                None => self.read_again(vec![pull], actions),
+                Some(offset) => actions.push(Action::Reply { to: pull.to, response: moved(&self.turn, &pull, offset) }),
+                None => read_again(vec![pull], actions),
             }
         }
-        let response = ok_json(&ResetOffsetBody { offset_table: moved });
+        let response = ok_json(&ResetOffsetBody { offset_table: table });
         let file = ConfigFile::offsets(&self.turn.config.store);
         self.answer(*to, Answer::changed(file, response), actions);
     }
+}
+
+/// GET_CONSUMER_RUNNING_INFO.
+pub(super) fn forward_running_info(
+    clients: &Clients,
+    to: RequestId,
+    command: &Command,
+    actions: &mut Vec<Action>,
+) -> Result<Outcome, Error> {
+    let header = ConsumerRunningInfoRequest::decode(&command.ext)?;
+    let client = member(clients, header.consumer_group, header.client_id)?;
+    actions.push(Action::Call { to: client, command: forwarded(command), then: to });
+    Ok(Outcome::Later)
+}
+
+/// INVOKE_BROKER_TO_GET_CONSUMER_STATUS: every member of the group, or the one named, is asked for its progress. (Java asks
+/// one after the other, 5 s each, which is as long as its tools wait for the whole answer.)
+pub(super) fn consumer_status(
+    clients: &Clients,
+    to: RequestId,
+    command: &Command,
+    actions: &mut Vec<Action>,
+) -> Result<Outcome, Error> {
+    let header = ConsumerStatusRequest::decode(&command.ext)?;
+    let members = clients.consumers.get(header.group).map(|group| &group.members);
+    let Some(members) = members.filter(|members| !members.is_empty()) else {
+        let reason = format!("No Any Consumer online in the consumer group: [{}]", header.group);
+        return Err(Error::Failed { reason });
+    };
+    if let Some(old) = members.values().find(|member| member.version < version::V3_0_7_SNAPSHOT) {
+        let reason = format!("the client does not support this feature. version={}", version::name(old.version));
+        return Err(Error::Failed { reason });
+    }
+    let wanted = header.client_address.filter(|client| !client.trim().is_empty());
+    let clients: Vec<(Arc<str>, ConnectionId)> = members
+        .iter()
+        .filter(|(_, member)| wanted.is_none_or(|wanted| *member.client_id == *wanted))
+        .map(|(connection, member)| (Arc::clone(&member.client_id), *connection))
+        .collect();
+    if clients.is_empty() {
+        actions.push(Action::Reply { to, response: progress_of(Vec::new()) });
+        return Ok(Outcome::Later);
+    }
+    let mut command = Command { code: request::GET_CONSUMER_STATUS_FROM_CLIENT, ..Command::default() };
+    ConsumerStatusRequest { topic: header.topic, group: header.group, client_address: None }.encode(&mut command.ext);
+    actions.push(Action::CallAll { clients, command, then: to });
+    Ok(Outcome::Later)
+}
+
+/// CONSUME_MESSAGE_DIRECTLY: the message is read, then one client consumes it.
+pub(super) fn consume_directly(
+    catalogue: &Catalogue,
+    clients: &Clients,
+    turn: &Turn,
+    to: RequestId,
+    command: &Command,
+    actions: &mut Vec<Action>,
+) -> Result<Outcome, Error> {
+    let header = ConsumeDirectlyRequest::decode(&command.ext)?;
+    let client = member(clients, header.consumer_group, header.client_id.unwrap_or_default())?;
+    let id = header.msg_id.unwrap_or_default();
+    let (_, at) = message_id::decode(id).ok_or_else(|| Error::Failed {
+        reason: format!("msgId {id:?} is no offset message id: 32 or 56 hexadecimal digits"),
+    })?;
+    let mut request = forwarded(command);
+    request.ext.set("brokerName", &turn.identity.name);
+    if let Some((_, topic)) = header.topic.and_then(|topic| catalogue.topics.get(topic)) {
+        request.ext.set("topicSysFlag", topic.topic_sys_flag);
+    }
+    if let Some((_, group)) = catalogue.groups.get(header.consumer_group) {
+        request.ext.set("groupSysFlag", group.group_sys_flag);
+    }
+    let then = AfterRecord::ConsumeDirectly { to, client, command: Box::new(request) };
+    actions.push(Action::ReadRecord { at, then });
+    Ok(Outcome::Later)
+}
+
+/// The message of a CONSUME_MESSAGE_DIRECTLY was read, or is not there.
+pub(in crate::broker) fn consume_directly_found(
+    to: RequestId,
+    client: ConnectionId,
+    command: Command,
+    record: Result<Option<Bytes>, String>,
+    actions: &mut Vec<Action>,
+) -> Result<(), Error> {
+    let record = record.map_err(|reason| Error::Read { reason })?.ok_or_else(|| {
+        let id = command.ext.get("msgId").unwrap_or_default();
+        Error::Failed { reason: format!("no message has the msgId {id}, or it has been deleted") }
+    })?;
+    let command = Command { body: record.into(), ..command };
+    actions.push(Action::Call { to: client, command, then: to });
+    Ok(())
+}
+
+fn member(clients: &Clients, group: &str, client_id: &str) -> Result<ConnectionId, Error> {
+    let members = clients.consumers.get(group).map(|group| &group.members);
+    let found = members.and_then(|members| members.iter().find(|(_, member)| &*member.client_id == client_id));
+    let found = found.map(|(connection, _)| *connection);
+    found.ok_or_else(|| Error::Failed { reason: format!("The Consumer <{group}> <{client_id}> not online") })
 }
 
 /// The answer to 223: what each client says of its progress; one that gave no answer that can be read is left out, as in Java.

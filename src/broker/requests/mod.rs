@@ -38,6 +38,9 @@ mod topic_admin;
 pub mod topic_attributes;
 pub(super) mod transaction;
 
+use crate::broker::raft::entry::check_member;
+use crate::broker::requests::early::{ask_later, is_early};
+use crate::broker::requests::slave::check_slave;
 use crate::protocol::body::group::SubscriptionGroupConfig;
 use crate::protocol::codes::{own, request, version};
 use crate::protocol::command::Command;
@@ -47,10 +50,13 @@ use crate::protocol::requests::{Needs, Port};
 pub use super::answers::{ok, ok_json};
 
 use super::action::{Action, RequestId};
-use super::answers::Answer;
+use super::answers::{Answer, Answers};
+use super::catalogue::Catalogue;
 use super::catalogue::creations::Creation;
 use super::core::{Client, Core};
 use super::error::Error;
+use super::leadership::Leadership;
+use super::turn::Turn;
 use query::Query;
 
 /// From this version on a client says itself how often a message is tried (Java: `V3_4_9`).
@@ -94,7 +100,7 @@ impl Core {
         mut command: Command,
         actions: &mut Vec<Action>,
     ) {
-        if let Some(creation) = self.creation(&command) {
+        if let Some(creation) = creation(&self.catalogue, &command) {
             self.catalogue.creations.asked(self.turn.time.steady, to, creation);
         }
         match self.dispatch(now, to, client, &mut command, actions) {
@@ -108,28 +114,6 @@ impl Core {
         }
     }
 
-    /// What a request is to make; nothing as a rule.
-    fn creation(&self, command: &Command) -> Option<Creation> {
-        match command.code {
-            request::UPDATE_AND_CREATE_TOPIC => {
-                let is_system = command.ext.get("topic").is_some_and(|topic| self.catalogue.is_system_topic(topic));
-                Some(Creation::Topic { is_system })
-            }
-            request::UPDATE_AND_CREATE_TOPIC_LIST => Some(Creation::Topic { is_system: false }),
-            request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP | request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST => {
-                Some(Creation::Group)
-            }
-            _ => None,
-        }
-    }
-
-    /// Refuses what needs more than this broker is now.
-    fn check_needs(&self, code: i32, needs: Needs) -> Result<(), Error> {
-        self.check_joining(needs)?;
-        self.check_member(needs)?;
-        self.check_slave(code, needs)
-    }
-
     fn dispatch(
         &mut self,
         now: Millis,
@@ -139,9 +123,11 @@ impl Core {
         actions: &mut Vec<Action>,
     ) -> Result<Outcome, Error> {
         let needs = Port::Broker.terms(command.code).unwrap_or_default().needs;
-        self.check_needs(command.code, needs)?;
+        check_needs(&self.catalogue, &self.leadership, &self.answers, &self.turn, command.code, needs)?;
         let answer = match command.code {
-            _ if self.is_early(needs, command) => return later(self.ask_later(to, from, command)),
+            _ if is_early(&self.consumption, &self.leadership, &self.turn, needs, command) => {
+                return later(ask_later(&mut self.early, &self.turn, to, from, command));
+            }
             request::SEND_MESSAGE | request::SEND_MESSAGE_V2 | request::SEND_BATCH_MESSAGE => {
                 return later(self.send(now, to, from, command, actions));
             }
@@ -161,7 +147,13 @@ impl Core {
                 return later(super::pop::request(self, to, from, command, actions));
             }
             request::RECALL_MESSAGE => {
-                actions.push(recall::recall(&self.catalogue, &self.turn, (to, self.goal(true)?), from, command)?);
+                actions.push(recall::recall(
+                    &self.catalogue,
+                    &self.turn,
+                    (to, self.leadership.goal(&self.turn, true)?),
+                    from,
+                    command,
+                )?);
                 return Ok(Outcome::Later);
             }
             own::WATCH_TABLES => return later(self.watch_tables(to, command, actions)),
@@ -201,6 +193,35 @@ impl Core {
         };
         Ok(answer?.into())
     }
+}
+
+/// What a request is to make; nothing as a rule.
+fn creation(catalogue: &Catalogue, command: &Command) -> Option<Creation> {
+    match command.code {
+        request::UPDATE_AND_CREATE_TOPIC => {
+            let is_system = command.ext.get("topic").is_some_and(|topic| catalogue.is_system_topic(topic));
+            Some(Creation::Topic { is_system })
+        }
+        request::UPDATE_AND_CREATE_TOPIC_LIST => Some(Creation::Topic { is_system: false }),
+        request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP | request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST => {
+            Some(Creation::Group)
+        }
+        _ => None,
+    }
+}
+
+/// Refuses what needs more than this broker is now.
+fn check_needs(
+    catalogue: &Catalogue,
+    leadership: &Leadership,
+    answers: &Answers,
+    turn: &Turn,
+    code: i32,
+    needs: Needs,
+) -> Result<(), Error> {
+    leadership.check_joining(turn, needs)?;
+    check_member(catalogue, leadership, answers, turn, needs)?;
+    check_slave(turn, code, needs)
 }
 
 /// The handler has seen to the answer.

@@ -19,6 +19,7 @@ use crate::broker::action::{Action, RequestId};
 use crate::broker::answers::waiters::Goal;
 use crate::broker::catalogue::Catalogue;
 use crate::broker::core::Core;
+use crate::broker::requests::check_needs;
 use crate::broker::stats::MessageKind;
 use crate::broker::turn::Turn;
 use crate::broker::unique_ids::UniqueIds;
@@ -172,8 +173,8 @@ impl Core {
         command: &mut Command,
     ) -> Option<Accepted> {
         self.elapse(now);
-        self.check_needs(command.code, Needs::Write).ok()?;
-        let goal = self.goal(send.waits_for_store).ok()?;
+        check_needs(&self.catalogue, &self.leadership, &self.answers, &self.turn, command.code, Needs::Write).ok()?;
+        let goal = self.leadership.goal(&self.turn, send.waits_for_store).ok()?;
         let (topic, config) = send.topic(&self.catalogue, &self.turn)?;
         send.sys_flag = send::sys_flag_of(send.sys_flag, config);
         if !send.is_batch {
@@ -191,11 +192,11 @@ impl Core {
         result: Result<Appended, AppendError>,
         actions: &mut Vec<Action>,
     ) {
-        let appended = match self.as_led(result) {
+        let appended = match self.leadership.as_led(&self.turn, result) {
             Ok(appended) => appended,
             Err(error) => return actions.push(send::not_stored(&mut self.stats, to, &error)),
         };
-        self.count_put(&topic, Some(send.kind), &appended);
+        self.stats.appended(self.turn.time.steady, &topic, Some(send.kind), &appended);
         if goal.is_reached_at_once() {
             self.stats.put_took(took);
         }

@@ -13,10 +13,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::broker::action::{Action, RequestId};
+use crate::broker::catalogue::Catalogue;
+use crate::broker::consumption::Consumption;
 use crate::broker::consumption::pending_pulls::{Advice, Pull, SlaveAdvice};
 use crate::broker::consumption::search::{self, Search};
 use crate::broker::core::{Client, Core};
 use crate::broker::error::Error;
+use crate::broker::leadership::Leadership;
+use crate::broker::stats::Stats;
+use crate::broker::turn::Turn;
 use crate::protocol::body::group::SubscriptionGroupConfig;
 use crate::protocol::body::heartbeat::{MessageModel, SubscriptionData};
 use crate::protocol::codes::response;
@@ -61,7 +66,7 @@ impl Core {
         if !perm::is_readable(i32::from(self.turn.config.requests.permission)) {
             return Err(Error::BrokerNotReadable { broker: self.turn.config.addresses.client.to_string() });
         }
-        let (group, settings) = self.group_that_may_consume(header.consumer_group)?;
+        let (group, settings) = group_that_may_consume(&mut self.catalogue, &self.turn, header.consumer_group)?;
         let (topic, config) = self.catalogue.topic(header.topic)?;
         let (topic, config) = (Arc::clone(topic), Arc::clone(config));
         if !perm::is_readable(config.perm) {
@@ -72,7 +77,7 @@ impl Core {
             return Err(Error::QueueIllegal { queue: header.queue_id, topic, queues: config.read_queue_nums, client });
         }
         let (tags, filter) = self.wanted(client, &header, &group, &settings)?;
-        let hold_until = self.hold_until(&header);
+        let hold_until = hold_until(&self.turn, &header);
         let until = hold_until.unwrap_or_else(|| self.turn.time.steady.plus(search::UNHELD_MILLIS));
         let pull = Box::new(Pull {
             to,
@@ -87,63 +92,17 @@ impl Core {
             hold_until,
             topic_sys_flag: config.topic_sys_flag,
             group_sys_flag: settings.group_sys_flag,
-            advice: self.advice(&settings),
+            advice: self.leadership.advice(&self.turn, &settings),
         });
         if header.sys_flag & sys_flag::pull::COMMIT_OFFSET != 0 && header.commit_offset.0 >= 0 {
             self.consumption.offsets.commit(now, &pull.topic, &pull.group, pull.queue, header.commit_offset);
         }
         if let Some(offset) = self.consumption.offsets.take_reset(&pull.topic, &pull.group, pull.queue) {
-            actions.push(Action::Reply { to, response: self.moved(&pull, offset) });
+            actions.push(Action::Reply { to, response: moved(&self.turn, &pull, offset) });
             return Ok(());
         }
         actions.push(Action::Pull { pull });
         Ok(())
-    }
-
-    /// Java's container never sends a consumer to a slave; this one does, as Java's single broker.
-    fn advice(&self, settings: &SubscriptionGroupConfig) -> Advice {
-        let (recent, old) = match self.turn.config.requests.slave_read {
-            true => (settings.broker_id, settings.which_broker_when_consume_slowly),
-            false => (MASTER_ID, MASTER_ID),
-        };
-        let slave = self.turn.is_slave().then(|| SlaveAdvice {
-            master_is_there: self.master_is_there(),
-            corrects_offsets: self.turn.config.requests.slave_corrects_offsets,
-        });
-        Advice { recent, old, slave, lags: self.may_lag() }
-    }
-
-    /// Whether somebody in the DLedger group may have shown more than this member: everybody but a leader that is sure to be the only one, has
-    /// committed something of its own term, and shows all that is committed. Its queues end later than here, and a consumer that is
-    /// further must not be sent back.
-    fn may_lag(&self) -> bool {
-        if let Some(replica) = self.replica() {
-            return self.is_fenced() || !replica.shows_all(self.turn.view.dispatched());
-        }
-        let Some(member) = &self.leadership.log.member else { return false };
-        let committed = member.raft().committed();
-        let is_open = self.leadership.log.epoch_log.epochs().newest().is_some_and(|epoch| committed > epoch.start);
-        !(member.is_sure_to_lead() && is_open && self.turn.view.dispatched() >= committed)
-    }
-
-    /// The master of this slave is back: whoever waits here is sent to it (Java: `notifyMasterOnline`).
-    pub(in crate::broker) fn master_is_back(&mut self, actions: &mut Vec<Action>) {
-        let mut pulls = self.consumption.pending_pulls.release_all(None);
-        for pull in &mut pulls {
-            pull.hold_until = None;
-            if let Some(slave) = &mut pull.advice.slave {
-                slave.master_is_there = true;
-            }
-        }
-        self.read_again(pulls, actions);
-    }
-
-    fn group_that_may_consume(&mut self, name: &str) -> Result<(Arc<str>, Arc<SubscriptionGroupConfig>), Error> {
-        let (group, settings) = self.catalogue.group_in_use(&self.turn, name)?;
-        if !settings.consume_enable {
-            return Err(Error::GroupDisabled { group: name.to_owned() });
-        }
-        Ok((group, settings))
     }
 
     /// What a pull wants, tags or properties: from its own header, or from the group's last heartbeat.
@@ -195,73 +154,133 @@ impl Core {
         })?;
         Ok(if filter.is_some() { (TagFilter::All, filter) } else { (tags_of(subscription), None) })
     }
+}
 
-    fn hold_until(&self, header: &PullRequest<'_>) -> Option<Moment> {
-        if header.sys_flag & sys_flag::pull::SUSPEND == 0 {
-            return None;
-        }
-        let short = i64::try_from(self.turn.config.requests.short_polling.as_millis()).unwrap_or(HOLD_MILLIS_MAX);
-        let wanted = if self.turn.config.requests.long_polling { header.suspend_timeout_millis } else { short };
-        Some(self.turn.time.steady.plus(wanted.clamp(0, HOLD_MILLIS_MAX)))
+impl Leadership {
+    /// Java's container never sends a consumer to a slave; this one does, as Java's single broker.
+    fn advice(&self, turn: &Turn, settings: &SubscriptionGroupConfig) -> Advice {
+        let (recent, old) = match turn.config.requests.slave_read {
+            true => (settings.broker_id, settings.which_broker_when_consume_slowly),
+            false => (MASTER_ID, MASTER_ID),
+        };
+        let slave = turn.is_slave().then(|| SlaveAdvice {
+            master_is_there: self.master_is_there(turn),
+            corrects_offsets: turn.config.requests.slave_corrects_offsets,
+        });
+        Advice { recent, old, slave, lags: self.may_lag(turn) }
     }
 
-    /// The queue was read and there was nothing for this pull.
-    pub(in crate::broker) fn nothing_pulled(&mut self, mut pull: Box<Pull>, read: &Read, actions: &mut Vec<Action>) {
-        // It may have come to a leader that is a follower now, whose queues may seem to end earlier.
-        pull.advice.lags |= self.may_lag();
-        let is_at_end = read.status == GetStatus::OffsetOverflowOne;
-        if let Some(search) = &mut pull.search
-            && read.status == GetStatus::NoMatchedMessage
-            && search.pass(self.turn.time.steady, read.next - pull.from)
-        {
-            pull.from = read.next;
-            actions.push(Action::Pull { pull });
-            return;
+    /// Whether somebody in the DLedger group may have shown more than this member: everybody but a leader that is sure to be the only one, has
+    /// committed something of its own term, and shows all that is committed. Its queues end later than here, and a consumer that is
+    /// further must not be sent back.
+    fn may_lag(&self, turn: &Turn) -> bool {
+        if let Some(replica) = self.replica() {
+            return self.is_fenced(turn) || !replica.shows_all(turn.view.dispatched());
         }
-        self.stats.missed.add(self.turn.time.steady, 1);
-        let may_hold = pull.hold_until.is_some() && Reply::to(&pull, read).code == response::PULL_NOT_FOUND;
-        if !may_hold {
-            let has_passed = is_at_end && pull.search.as_ref().is_some_and(Search::has_passed);
-            let status = if has_passed { GetStatus::NoMatchedMessage } else { read.status };
-            let read = Read { status, ..read.clone() };
-            actions.push(Action::Reply { to: pull.to, response: answer(&pull, &read, Bytes::new()) });
-            return;
-        }
-        // A message may have come between the read and now; nobody would wake the pull for that one.
-        let range = self.turn.view.queue_range(&pull.topic, pull.queue);
-        if (range.min.0..range.max.0).contains(&pull.from.0) {
-            // It may be none that is looked for.
-            pull.hold_until.take_if(|_| pull.search.is_none() || !is_at_end);
-            actions.push(Action::Pull { pull });
-            return;
-        }
-        if let Err(pull) = self.consumption.pending_pulls.hold(pull) {
-            actions.push(Action::Reply { to: pull.to, response: answer(&pull, read, Bytes::new()) });
+        let Some(member) = &self.log.member else { return false };
+        let committed = member.raft().committed();
+        let is_open = self.log.epoch_log.epochs().newest().is_some_and(|epoch| committed > epoch.start);
+        !(member.is_sure_to_lead() && is_open && turn.view.dispatched() >= committed)
+    }
+}
+
+/// The master of this slave is back: whoever waits here is sent to it (Java: `notifyMasterOnline`).
+pub(in crate::broker) fn master_is_back(consumption: &mut Consumption, actions: &mut Vec<Action>) {
+    let mut pulls = consumption.pending_pulls.release_all(None);
+    for pull in &mut pulls {
+        pull.hold_until = None;
+        if let Some(slave) = &mut pull.advice.slave {
+            slave.master_is_there = true;
         }
     }
+    read_again(pulls, actions);
+}
 
-    /// Reads again for pulls that a message or their deadline has released.
-    pub(in crate::broker) fn read_again(&self, pulls: Vec<Pull>, actions: &mut Vec<Action>) {
-        actions.extend(pulls.into_iter().map(|pull| Action::Pull { pull: Box::new(pull) }));
+fn group_that_may_consume(
+    catalogue: &mut Catalogue,
+    turn: &Turn,
+    name: &str,
+) -> Result<(Arc<str>, Arc<SubscriptionGroupConfig>), Error> {
+    let (group, settings) = catalogue.group_in_use(turn, name)?;
+    if !settings.consume_enable {
+        return Err(Error::GroupDisabled { group: name.to_owned() });
     }
+    Ok((group, settings))
+}
 
-    /// The answer to a held pull that ends without having been read again.
-    pub(in crate::broker) fn nothing_new(&self, pull: &Pull) -> Command {
-        self.empty_answer(pull, response::PULL_NOT_FOUND, "OFFSET_OVERFLOW_ONE", pull.from)
+fn hold_until(turn: &Turn, header: &PullRequest<'_>) -> Option<Moment> {
+    if header.sys_flag & sys_flag::pull::SUSPEND == 0 {
+        return None;
     }
+    let short = i64::try_from(turn.config.requests.short_polling.as_millis()).unwrap_or(HOLD_MILLIS_MAX);
+    let wanted = if turn.config.requests.long_polling { header.suspend_timeout_millis } else { short };
+    Some(turn.time.steady.plus(wanted.clamp(0, HOLD_MILLIS_MAX)))
+}
 
-    /// An operator has moved the group: the client goes on from there.
-    pub(super) fn moved(&self, pull: &Pull, next: QueueOffset) -> Command {
-        self.empty_answer(pull, response::PULL_OFFSET_MOVED, "OFFSET_RESET", next)
+/// The queue was read and there was nothing for this pull.
+pub(in crate::broker) fn nothing_pulled(
+    consumption: &mut Consumption,
+    leadership: &Leadership,
+    stats: &mut Stats,
+    turn: &Turn,
+    mut pull: Box<Pull>,
+    read: &Read,
+    actions: &mut Vec<Action>,
+) {
+    // It may have come to a leader that is a follower now, whose queues may seem to end earlier.
+    pull.advice.lags |= leadership.may_lag(turn);
+    let is_at_end = read.status == GetStatus::OffsetOverflowOne;
+    if let Some(search) = &mut pull.search
+        && read.status == GetStatus::NoMatchedMessage
+        && search.pass(turn.time.steady, read.next - pull.from)
+    {
+        pull.from = read.next;
+        actions.push(Action::Pull { pull });
+        return;
     }
+    stats.missed.add(turn.time.steady, 1);
+    let may_hold = pull.hold_until.is_some() && Reply::to(&pull, read).code == response::PULL_NOT_FOUND;
+    if !may_hold {
+        let has_passed = is_at_end && pull.search.as_ref().is_some_and(Search::has_passed);
+        let status = if has_passed { GetStatus::NoMatchedMessage } else { read.status };
+        let read = Read { status, ..read.clone() };
+        actions.push(Action::Reply { to: pull.to, response: answer(&pull, &read, Bytes::new()) });
+        return;
+    }
+    // A message may have come between the read and now; nobody would wake the pull for that one.
+    let range = turn.view.queue_range(&pull.topic, pull.queue);
+    if (range.min.0..range.max.0).contains(&pull.from.0) {
+        // It may be none that is looked for.
+        pull.hold_until.take_if(|_| pull.search.is_none() || !is_at_end);
+        actions.push(Action::Pull { pull });
+        return;
+    }
+    if let Err(pull) = consumption.pending_pulls.hold(pull) {
+        actions.push(Action::Reply { to: pull.to, response: answer(&pull, read, Bytes::new()) });
+    }
+}
 
-    fn empty_answer(&self, pull: &Pull, code: i32, status: &str, next: QueueOffset) -> Command {
-        let range = self.turn.view.queue_range(&pull.topic, pull.queue);
-        let mut answer = Command { code, remark: Some(status.to_owned()), ..Command::default() };
-        let reply = Reply { code, suggest: pull.advice.recent, next };
-        reply.header(pull, range.min, range.max).encode(&mut answer.ext);
-        answer
-    }
+/// Reads again for pulls that a message or their deadline has released.
+pub(in crate::broker) fn read_again(pulls: Vec<Pull>, actions: &mut Vec<Action>) {
+    actions.extend(pulls.into_iter().map(|pull| Action::Pull { pull: Box::new(pull) }));
+}
+
+/// The answer to a held pull that ends without having been read again.
+pub(in crate::broker) fn nothing_new(turn: &Turn, pull: &Pull) -> Command {
+    empty_answer(turn, pull, response::PULL_NOT_FOUND, "OFFSET_OVERFLOW_ONE", pull.from)
+}
+
+/// An operator has moved the group: the client goes on from there.
+pub(super) fn moved(turn: &Turn, pull: &Pull, next: QueueOffset) -> Command {
+    empty_answer(turn, pull, response::PULL_OFFSET_MOVED, "OFFSET_RESET", next)
+}
+
+fn empty_answer(turn: &Turn, pull: &Pull, code: i32, status: &str, next: QueueOffset) -> Command {
+    let range = turn.view.queue_range(&pull.topic, pull.queue);
+    let mut answer = Command { code, remark: Some(status.to_owned()), ..Command::default() };
+    let reply = Reply { code, suggest: pull.advice.recent, next };
+    reply.header(pull, range.min, range.max).encode(&mut answer.ext);
+    answer
 }
 
 /// The tags of a subscription of a heartbeat.
@@ -422,7 +441,15 @@ mod tests {
         core.raft_event(bench.now.wall, crate::raft::Event::Broken { reason: String::new() }, &mut Vec::new());
         let status = GetStatus::NoMessageInQueue;
         let read = Read { status, next: zero, min: zero, max: zero, messages: Vec::new(), bytes: 0, cold: false };
-        core.nothing_pulled(Box::new(pull(None, false)), &read, &mut actions);
+        nothing_pulled(
+            &mut core.consumption,
+            &core.leadership,
+            &mut core.stats,
+            &core.turn,
+            Box::new(pull(None, false)),
+            &read,
+            &mut actions,
+        );
         let [Action::Reply { response, .. }] = &actions[..] else { panic!("{actions:?}") };
         assert_eq!((response.code, response.ext.get("nextBeginOffset")), (response::PULL_NOT_FOUND, Some("5")));
     }
@@ -451,7 +478,8 @@ mod tests {
     #[test]
     fn advice_follows_the_configuration() {
         let check = |lines: &str, expected: (i64, i64, bool)| {
-            let advice = Bench::with(lines).machine.core.advice(&SubscriptionGroupConfig::default());
+            let core = Bench::with(lines).machine.core;
+            let advice = core.leadership.advice(&core.turn, &SubscriptionGroupConfig::default());
             assert_eq!((advice.recent, advice.old, advice.slave.is_some()), expected);
         };
         check("", (0, 0, false));

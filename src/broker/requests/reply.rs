@@ -18,8 +18,10 @@ use crate::broker::answers::{After, Answer};
 use crate::broker::clients::Clients;
 use crate::broker::core::{Client, Core};
 use crate::broker::error::Error;
+use crate::broker::leadership::Leadership;
+use crate::broker::requests::send::{check_send, delay};
 use crate::broker::schedule::timer;
-use crate::broker::stats::MessageKind;
+use crate::broker::stats::{MessageKind, Stats};
 use crate::broker::turn::Turn;
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
@@ -57,7 +59,7 @@ impl Core {
         actions: &mut Vec<Action>,
     ) -> Result<(), Error> {
         let header = SendRequest::decode(&command.ext)?;
-        let (mut topic, config) = self.check_send(now, &header, client)?;
+        let (mut topic, config) = check_send(&mut self.catalogue, &self.turn, now, &header, client)?;
         let given = header.properties.unwrap_or_default();
         let directives = Directives::of(given);
         if directives.prepares_transaction {
@@ -65,7 +67,7 @@ impl Core {
         }
         let asked = if header.queue_id.0 < 0 { self.next_queue(config.write_queue_nums) } else { header.queue_id };
         let (mut queue, mut properties) = (asked, given.to_owned());
-        self.delay(directives.delay_level, &mut topic, &mut queue, &mut properties);
+        delay(&self.schedule, directives.delay_level, &mut topic, &mut queue, &mut properties);
         let mut message = NewMessage {
             topic,
             queue,
@@ -85,38 +87,9 @@ impl Core {
         let reply = Box::new(Reply { to, queue: asked, kind, waits_for_store: directives.waits_for_store, message });
         match asker(&self.clients, given) {
             Ok(asker) => actions.push(Action::PushReply { to: asker, command: push, reply }),
-            Err(error) => self.store_reply(reply, Err(error), actions),
+            Err(error) => store_reply(&self.leadership, &mut self.stats, &self.turn, reply, Err(error), actions),
         }
         Ok(())
-    }
-
-    /// The asker has answered, or not.
-    pub(in crate::broker) fn reply_pushed(
-        &mut self,
-        reply: Box<Reply>,
-        answer: Result<Command, String>,
-        actions: &mut Vec<Action>,
-    ) {
-        let taken = taken(&reply.message.properties, answer);
-        self.store_reply(reply, taken, actions);
-    }
-
-    fn store_reply(&mut self, reply: Box<Reply>, taken: Result<(), Error>, actions: &mut Vec<Action>) {
-        if let Err(error) = &taken {
-            let (broker, client) = (&self.turn.identity, reply.message.born_host);
-            tracing::info!(%broker, %client, %error, "a reply has not reached who asked");
-        }
-        if !self.turn.config.requests.store_replies {
-            let response = told(&self.turn, taken, reply.queue, None);
-            return actions.push(Action::Reply { to: reply.to, response });
-        }
-        match self.goal(reply.waits_for_store) {
-            Ok(goal) => {
-                let messages = Append { messages: smallvec![reply.message.clone()] };
-                actions.push(Action::Append { messages, then: AfterAppend::Reply { reply, taken, goal } });
-            }
-            Err(error) => self.reply_not_stored(&reply, taken, &error, actions),
-        }
     }
 
     /// The reply is in the log, or not.
@@ -129,9 +102,9 @@ impl Core {
     ) {
         let appended = match result {
             Ok(appended) => appended,
-            Err(error) => return self.reply_not_stored(reply, taken, &error, actions),
+            Err(error) => return reply_not_stored(&mut self.stats, &self.turn, reply, taken, &error, actions),
         };
-        self.count_put(&reply.message.topic, Some(reply.kind), &appended);
+        self.stats.appended(self.turn.time.steady, &reply.message.topic, Some(reply.kind), &appended);
         // A failure is told at once: a flush that is late would make a success of it.
         let waits = taken.is_ok() && !goal.is_reached_at_once();
         let after = if waits { After::Stored { goal, end: appended.end } } else { After::Nothing };
@@ -141,13 +114,58 @@ impl Core {
         let response = told(&self.turn, taken, reply.queue, Some(&appended));
         self.answer(reply.to, Answer { response, after }, actions);
     }
+}
 
-    fn reply_not_stored(&mut self, reply: &Reply, taken: Result<(), Error>, error: &Error, actions: &mut Vec<Action>) {
-        self.stats.put_failed += 1;
-        tracing::warn!(broker = %self.turn.identity, topic = %reply.message.topic, %error, "a reply is not stored");
-        let response = told(&self.turn, taken, reply.queue, None);
-        actions.push(Action::Reply { to: reply.to, response });
+/// The asker has answered, or not.
+pub(in crate::broker) fn reply_pushed(
+    leadership: &Leadership,
+    stats: &mut Stats,
+    turn: &Turn,
+    reply: Box<Reply>,
+    answer: Result<Command, String>,
+    actions: &mut Vec<Action>,
+) {
+    let taken = taken(&reply.message.properties, answer);
+    store_reply(leadership, stats, turn, reply, taken, actions);
+}
+
+fn store_reply(
+    leadership: &Leadership,
+    stats: &mut Stats,
+    turn: &Turn,
+    reply: Box<Reply>,
+    taken: Result<(), Error>,
+    actions: &mut Vec<Action>,
+) {
+    if let Err(error) = &taken {
+        let (broker, client) = (&turn.identity, reply.message.born_host);
+        tracing::info!(%broker, %client, %error, "a reply has not reached who asked");
     }
+    if !turn.config.requests.store_replies {
+        let response = told(turn, taken, reply.queue, None);
+        return actions.push(Action::Reply { to: reply.to, response });
+    }
+    match leadership.goal(turn, reply.waits_for_store) {
+        Ok(goal) => {
+            let messages = Append { messages: smallvec![reply.message.clone()] };
+            actions.push(Action::Append { messages, then: AfterAppend::Reply { reply, taken, goal } });
+        }
+        Err(error) => reply_not_stored(stats, turn, &reply, taken, &error, actions),
+    }
+}
+
+fn reply_not_stored(
+    stats: &mut Stats,
+    turn: &Turn,
+    reply: &Reply,
+    taken: Result<(), Error>,
+    error: &Error,
+    actions: &mut Vec<Action>,
+) {
+    stats.put_failed += 1;
+    tracing::warn!(broker = %turn.identity, topic = %reply.message.topic, %error, "a reply is not stored");
+    let response = told(turn, taken, reply.queue, None);
+    actions.push(Action::Reply { to: reply.to, response });
 }
 
 /// Where the client takes its reply that has asked.

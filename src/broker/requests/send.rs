@@ -15,12 +15,16 @@ use super::receipt::{Receipt, Whereabouts};
 use crate::broker::action::{Action, AfterAppend, RequestId};
 use crate::broker::answers::waiters::Goal;
 use crate::broker::answers::{After, Answer};
+use crate::broker::catalogue::Catalogue;
 use crate::broker::catalogue::topics::NewTopic;
+use crate::broker::clients::Clients;
 use crate::broker::core::{Client, Core};
 use crate::broker::error::Error;
-use crate::broker::schedule::timer;
+use crate::broker::schedule::{Schedule, timer};
 use crate::broker::stats::{MessageKind, Stats};
 use crate::broker::transactions::Prepared;
+use crate::broker::turn::Turn;
+use crate::broker::unique_ids::UniqueIds;
 use crate::protocol::batch;
 use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::command::Command;
@@ -62,7 +66,7 @@ impl Core {
         actions: &mut Vec<Action>,
     ) -> Result<(), Error> {
         let header = SendRequest::decode(&command.ext)?;
-        let (topic, config) = self.check_send(now, &header, client)?;
+        let (topic, config) = check_send(&mut self.catalogue, &self.turn, now, &header, client)?;
         let (messages, mut sent) = if header.batch {
             self.batch(&header, to, client, command, topic, &config)?
         } else {
@@ -71,69 +75,6 @@ impl Core {
         sent.receipt.spent = std::mem::take(&mut command.ext);
         actions.push(Action::Append { messages, then: AfterAppend::Send(Box::new(sent)) });
         Ok(())
-    }
-
-    /// Permission, name, topic, queue: `AbstractSendMessageProcessor.msgCheck`.
-    ///
-    /// A brokerPermission without the write bit drains a broker: producers learn it from the route within 30 s, and until
-    /// then their sends are taken, except to order topics. A topic without the write bit refuses at once; Java leaves
-    /// that to the route too and so stores what a client with an old route, or none, sends to a read-only topic.
-    pub(super) fn check_send(
-        &mut self,
-        now: Millis,
-        header: &SendRequest<'_>,
-        client: &Client,
-    ) -> Result<(Arc<str>, Arc<TopicConfig>), Error> {
-        let is_order_topic = || self.catalogue.topics.get(header.topic).is_some_and(|(_, config)| config.order);
-        if !perm::is_writable(i32::from(self.turn.config.requests.permission)) && is_order_topic() {
-            return Err(Error::BrokerNotWritable { broker: self.turn.config.addresses.client.to_string() });
-        }
-        topic_name::check_topic(header.topic).map_err(|reason| Error::TopicIllegal { reason: reason.to_string() })?;
-        if topic_name::is_forbidden_to_send(header.topic) {
-            return Err(Error::TopicReserved { topic: header.topic.to_owned() });
-        }
-        self.catalogue.check_open(&self.turn, header.topic)?;
-        let (topic, config) = self.topic_to_send_to(now, header)?;
-        if !perm::is_writable(config.perm) {
-            return Err(Error::TopicNotWritable { topic: topic.to_string() });
-        }
-        let queues = config.write_queue_nums.max(config.read_queue_nums);
-        if header.queue_id.0 >= queues {
-            let topic = topic.to_string();
-            let client = client.remote.to_string();
-            return Err(Error::QueueIllegal { queue: header.queue_id, topic, queues, client });
-        }
-        Ok((topic, config))
-    }
-
-    fn topic_to_send_to(
-        &mut self,
-        now: Millis,
-        header: &SendRequest<'_>,
-    ) -> Result<(Arc<str>, Arc<TopicConfig>), Error> {
-        if let Some((name, config)) = self.catalogue.topics.get(header.topic) {
-            return Ok((Arc::clone(name), Arc::clone(config)));
-        }
-        let is_retry = topic_name::is_retry(header.topic);
-        let sys_flag = match (header.unit_mode, is_retry) {
-            (false, _) => 0,
-            (true, false) => sys_flag::topic::UNIT,
-            (true, true) => sys_flag::topic::UNIT_SUB,
-        };
-        let wanted = NewTopic {
-            topic: header.topic,
-            default_topic: header.default_topic,
-            queues: header.default_topic_queue_nums,
-            sys_flag,
-        };
-        if let Some(name) = self.catalogue.topics.create_from_default(now, &wanted, self.turn.config.topics.auto_create)
-        {
-            tracing::info!(broker = %self.turn.identity, topic = %name, "topic created by a send");
-        } else if is_retry {
-            self.catalogue.topics.ensure(now, header.topic, 1, false, sys_flag);
-        }
-        let (name, config) = self.catalogue.topic(header.topic)?;
-        Ok((Arc::clone(name), Arc::clone(config)))
     }
 
     fn single(
@@ -150,20 +91,28 @@ impl Core {
         let directives = Directives::of(given);
         let is_half = super::transaction::begins(header, &directives)?;
         let mut asked = if header.queue_id.0 < 0 { self.next_queue(config.write_queue_nums) } else { header.queue_id };
-        let mut properties = self.with_room_for_brokers(given);
+        let mut properties = with_room_for_brokers(&self.turn, given);
         crate::broker::lite::route(&self.turn, config, &mut properties)?;
-        let dead = self.redirect_retry(header, command, &mut properties)?;
+        let dead = redirect_retry(
+            &mut self.catalogue,
+            &self.clients,
+            &mut self.stats,
+            &self.turn,
+            header,
+            command,
+            &mut properties,
+        )?;
         let delay_level = if dead.is_some() { 0 } else { directives.delay_level };
         let (mut topic, mut queue) = dead.unwrap_or((topic, asked));
-        let unique_key = self.complete_properties(now, &directives, &mut properties);
+        let unique_key = complete_properties(&mut self.unique_ids, &self.turn, now, &directives, &mut properties);
         let mut kind = if is_half { MessageKind::Transaction } else { message_kind(&directives, delay_level) };
         if given.contains(key::PRIORITY)
             && let Some(by_priority) = priority_queue(kind, &topic, config, &mut properties)
         {
             (asked, queue, kind) = (by_priority, by_priority, MessageKind::Priority);
         }
-        let goal = self.goal(directives.waits_for_store)?;
-        self.delay(delay_level, &mut topic, &mut queue, &mut properties);
+        let goal = self.leadership.goal(&self.turn, directives.waits_for_store)?;
+        delay(&self.schedule, delay_level, &mut topic, &mut queue, &mut properties);
         let mut message = NewMessage {
             topic,
             queue,
@@ -185,72 +134,6 @@ impl Core {
         let receipt = Receipt { recall_handle, ..Receipt::new(asked, Some(unique_key)) };
         let sent = Sent { to, topic, kind, half, receipt, goal };
         Ok((Append { messages: smallvec![message] }, sent))
-    }
-
-    /// Just as much room as most messages need: what is left over would cost an allocation when the text becomes shared bytes.
-    fn with_room_for_brokers(&self, given: &str) -> String {
-        let added = self.turn.own_properties().len();
-        let separator = usize::from(!given.is_empty() && !given.ends_with('\u{2}'));
-        let mut properties = String::with_capacity(given.len() + separator + added);
-        properties.push_str(given);
-        properties
-    }
-
-    /// Adds what the broker adds to every message and takes away what only brokers may set; returns the message's unique key.
-    fn complete_properties(&mut self, now: Millis, given: &Directives<'_>, properties: &mut String) -> ShortText {
-        if given.has_broker_properties {
-            Directives::OF_BROKERS.iter().for_each(|name| properties::remove(properties, name));
-        }
-        if !properties.is_empty() && !properties.ends_with('\u{2}') {
-            properties.push('\u{2}');
-        }
-        properties.push_str(self.turn.own_properties());
-        match given.unique_key {
-            Some(unique) => unique.into(),
-            None => {
-                let unique = self.unique_ids.next(now);
-                properties::append(properties, key::UNIQ_KEY, &unique);
-                unique.as_str().into()
-            }
-        }
-    }
-
-    /// A message a consumer sends to its retry topic goes to the dead letter topic when it was tried too often, or when
-    /// its group consumes in order (`SendMessageProcessor.handleRetryAndDLQ`): that topic and its queue.
-    fn redirect_retry(
-        &mut self,
-        header: &SendRequest<'_>,
-        command: &Command,
-        properties: &mut String,
-    ) -> Result<Option<(Arc<str>, QueueId)>, Error> {
-        let Some(group) = header.topic.strip_prefix(topic_name::RETRY_PREFIX) else { return Ok(None) };
-        let (group, settings) = self.catalogue.group_in_use(&self.turn, group)?;
-        let tries_max = super::reconsume_times_max(command, header.max_reconsume_times, &settings);
-        let tried = header.reconsume_times.unwrap_or(0);
-        if tried <= tries_max && !self.clients.locks.any_live(self.turn.time.steady, &group) {
-            return Ok(None);
-        }
-        properties::set(properties, key::DELAY_TIME_LEVEL, "-1");
-        let original: Arc<str> = properties::get(properties, key::RETRY_TOPIC).unwrap_or(header.topic).into();
-        self.stats.buried(&original, &group);
-        Ok(Some((self.catalogue.dead_letter_topic(&self.turn, &group)?, QueueId(0))))
-    }
-
-    /// A delay level moves a message to the schedule topic (`HookUtils.transformDelayLevelMessage`).
-    pub(in crate::broker) fn delay(
-        &self,
-        level: i32,
-        topic: &mut Arc<str>,
-        queue: &mut QueueId,
-        properties: &mut String,
-    ) {
-        let Ok(level @ 1..) = usize::try_from(level) else { return };
-        let level = level.min(self.schedule.delays.count());
-        properties::set(properties, key::DELAY_TIME_LEVEL, &level.to_string());
-        properties::set(properties, key::REAL_TOPIC, topic);
-        properties::set(properties, key::REAL_QUEUE_ID, &queue.to_string());
-        *topic = Arc::clone(&self.schedule.topic);
-        *queue = crate::broker::schedule::delay::queue_of(level);
     }
 
     fn batch(
@@ -293,7 +176,7 @@ impl Core {
             return Err(Error::MessageIllegal { reason: "the batch is empty".to_owned() });
         }
         let shared = header.properties.unwrap_or_default();
-        let goal = self.goal(Directives::of(shared).waits_for_store)?;
+        let goal = self.leadership.goal(&self.turn, Directives::of(shared).waits_for_store)?;
         let sent = Sent { to, topic, kind: MessageKind::Normal, half: None, receipt: Receipt::new(queue, None), goal };
         Ok((Append { messages }, sent))
     }
@@ -316,7 +199,7 @@ impl Core {
         }
         // As in Java, what goes to a retry or dead letter topic at once has no part in `rocketmq_messages_in_total`.
         let again = topic_name::is_retry(&sent.topic) || topic_name::is_dlq(&sent.topic);
-        self.count_put(&sent.topic, Some(sent.kind).filter(|_| !again), &appended);
+        self.stats.appended(self.turn.time.steady, &sent.topic, Some(sent.kind).filter(|_| !again), &appended);
         let (goal, end) = (sent.goal, appended.end);
         let response = sent.receipt.answer(&Whereabouts::new(&self.turn, appended));
         if goal.is_reached_at_once() {
@@ -330,6 +213,145 @@ impl Core {
         self.queue_turn = self.queue_turn.wrapping_add(1) & i32::MAX;
         QueueId(self.queue_turn % queues.max(1))
     }
+}
+
+/// Permission, name, topic, queue: `AbstractSendMessageProcessor.msgCheck`.
+///
+/// A brokerPermission without the write bit drains a broker: producers learn it from the route within 30 s, and until
+/// then their sends are taken, except to order topics. A topic without the write bit refuses at once; Java leaves
+/// that to the route too and so stores what a client with an old route, or none, sends to a read-only topic.
+pub(super) fn check_send(
+    catalogue: &mut Catalogue,
+    turn: &Turn,
+    now: Millis,
+    header: &SendRequest<'_>,
+    client: &Client,
+) -> Result<(Arc<str>, Arc<TopicConfig>), Error> {
+    let is_order_topic = || catalogue.topics.get(header.topic).is_some_and(|(_, config)| config.order);
+    if !perm::is_writable(i32::from(turn.config.requests.permission)) && is_order_topic() {
+        return Err(Error::BrokerNotWritable { broker: turn.config.addresses.client.to_string() });
+    }
+    topic_name::check_topic(header.topic).map_err(|reason| Error::TopicIllegal { reason: reason.to_string() })?;
+    if topic_name::is_forbidden_to_send(header.topic) {
+        return Err(Error::TopicReserved { topic: header.topic.to_owned() });
+    }
+    catalogue.check_open(turn, header.topic)?;
+    let (topic, config) = topic_to_send_to(catalogue, turn, now, header)?;
+    if !perm::is_writable(config.perm) {
+        return Err(Error::TopicNotWritable { topic: topic.to_string() });
+    }
+    let queues = config.write_queue_nums.max(config.read_queue_nums);
+    if header.queue_id.0 >= queues {
+        let topic = topic.to_string();
+        let client = client.remote.to_string();
+        return Err(Error::QueueIllegal { queue: header.queue_id, topic, queues, client });
+    }
+    Ok((topic, config))
+}
+
+fn topic_to_send_to(
+    catalogue: &mut Catalogue,
+    turn: &Turn,
+    now: Millis,
+    header: &SendRequest<'_>,
+) -> Result<(Arc<str>, Arc<TopicConfig>), Error> {
+    if let Some((name, config)) = catalogue.topics.get(header.topic) {
+        return Ok((Arc::clone(name), Arc::clone(config)));
+    }
+    let is_retry = topic_name::is_retry(header.topic);
+    let sys_flag = match (header.unit_mode, is_retry) {
+        (false, _) => 0,
+        (true, false) => sys_flag::topic::UNIT,
+        (true, true) => sys_flag::topic::UNIT_SUB,
+    };
+    let wanted = NewTopic {
+        topic: header.topic,
+        default_topic: header.default_topic,
+        queues: header.default_topic_queue_nums,
+        sys_flag,
+    };
+    if let Some(name) = catalogue.topics.create_from_default(now, &wanted, turn.config.topics.auto_create) {
+        tracing::info!(broker = %turn.identity, topic = %name, "topic created by a send");
+    } else if is_retry {
+        catalogue.topics.ensure(now, header.topic, 1, false, sys_flag);
+    }
+    let (name, config) = catalogue.topic(header.topic)?;
+    Ok((Arc::clone(name), Arc::clone(config)))
+}
+
+/// Just as much room as most messages need: what is left over would cost an allocation when the text becomes shared bytes.
+fn with_room_for_brokers(turn: &Turn, given: &str) -> String {
+    let added = turn.own_properties().len();
+    let separator = usize::from(!given.is_empty() && !given.ends_with('\u{2}'));
+    let mut properties = String::with_capacity(given.len() + separator + added);
+    properties.push_str(given);
+    properties
+}
+
+/// Adds what the broker adds to every message and takes away what only brokers may set; returns the message's unique key.
+fn complete_properties(
+    unique_ids: &mut UniqueIds,
+    turn: &Turn,
+    now: Millis,
+    given: &Directives<'_>,
+    properties: &mut String,
+) -> ShortText {
+    if given.has_broker_properties {
+        Directives::OF_BROKERS.iter().for_each(|name| properties::remove(properties, name));
+    }
+    if !properties.is_empty() && !properties.ends_with('\u{2}') {
+        properties.push('\u{2}');
+    }
+    properties.push_str(turn.own_properties());
+    match given.unique_key {
+        Some(unique) => unique.into(),
+        None => {
+            let unique = unique_ids.next(now);
+            properties::append(properties, key::UNIQ_KEY, &unique);
+            unique.as_str().into()
+        }
+    }
+}
+
+/// A message a consumer sends to its retry topic goes to the dead letter topic when it was tried too often, or when
+/// its group consumes in order (`SendMessageProcessor.handleRetryAndDLQ`): that topic and its queue.
+fn redirect_retry(
+    catalogue: &mut Catalogue,
+    clients: &Clients,
+    stats: &mut Stats,
+    turn: &Turn,
+    header: &SendRequest<'_>,
+    command: &Command,
+    properties: &mut String,
+) -> Result<Option<(Arc<str>, QueueId)>, Error> {
+    let Some(group) = header.topic.strip_prefix(topic_name::RETRY_PREFIX) else { return Ok(None) };
+    let (group, settings) = catalogue.group_in_use(turn, group)?;
+    let tries_max = super::reconsume_times_max(command, header.max_reconsume_times, &settings);
+    let tried = header.reconsume_times.unwrap_or(0);
+    if tried <= tries_max && !clients.locks.any_live(turn.time.steady, &group) {
+        return Ok(None);
+    }
+    properties::set(properties, key::DELAY_TIME_LEVEL, "-1");
+    let original: Arc<str> = properties::get(properties, key::RETRY_TOPIC).unwrap_or(header.topic).into();
+    stats.buried(&original, &group);
+    Ok(Some((catalogue.dead_letter_topic(turn, &group)?, QueueId(0))))
+}
+
+/// A delay level moves a message to the schedule topic (`HookUtils.transformDelayLevelMessage`).
+pub(in crate::broker) fn delay(
+    schedule: &Schedule,
+    level: i32,
+    topic: &mut Arc<str>,
+    queue: &mut QueueId,
+    properties: &mut String,
+) {
+    let Ok(level @ 1..) = usize::try_from(level) else { return };
+    let level = level.min(schedule.delays.count());
+    properties::set(properties, key::DELAY_TIME_LEVEL, &level.to_string());
+    properties::set(properties, key::REAL_TOPIC, topic);
+    properties::set(properties, key::REAL_QUEUE_ID, &queue.to_string());
+    *topic = Arc::clone(&schedule.topic);
+    *queue = crate::broker::schedule::delay::queue_of(level);
 }
 
 /// The answer to a send that the log has not taken.

@@ -48,7 +48,7 @@ impl Core {
             groups: groups.cast_signed(),
             consumer_offsets: consumer_offsets.cast_signed(),
             delay_offsets: delay_offsets.cast_signed(),
-            is_last: self.hands_over(),
+            is_last: self.leadership.hands_over(),
         }
         .encode(&mut answer.ext);
         answer

@@ -11,6 +11,7 @@ use crate::broker::clients::Clients;
 use crate::broker::consumption::Consumption;
 use crate::broker::core::Core;
 use crate::broker::error::Error;
+use crate::broker::requests::pull::nothing_new;
 use crate::broker::turn::Turn;
 use crate::ordered::CollectMap;
 use crate::protocol::body::data_version::DataVersion;
@@ -84,7 +85,7 @@ impl Core {
         self.pops.topic_gone(topic);
         self.lite.forget_topic(topic);
         for pull in self.consumption.pending_pulls.release_all(Some(topic)) {
-            actions.push(Action::Reply { to: pull.to, response: self.nothing_new(&pull) });
+            actions.push(Action::Reply { to: pull.to, response: nothing_new(&self.turn, &pull) });
         }
     }
 }

@@ -96,7 +96,11 @@ pub(in crate::broker) fn written(
     transactions.written(turn, written, result.as_ref().ok());
     let Some(to) = to else { return };
     let after = result.and_then(|Appended { end, .. }| {
-        Ok(if is_awaited { After::Stored { goal: core.goal(true)?, end } } else { After::Nothing })
+        Ok(if is_awaited {
+            After::Stored { goal: core.leadership.goal(&core.turn, true)?, end }
+        } else {
+            After::Nothing
+        })
     });
     match after {
         Ok(after) => core.answer(to, Answer { response: super::ok(), after }, actions),
@@ -106,13 +110,13 @@ pub(in crate::broker) fn written(
 
 /// Their share of a turn: questions to producers, reads, offsets.
 pub(in crate::broker) fn upkeep(core: &mut Core, actions: &mut Vec<Action>) {
-    let duty = match (core.delivers(), core.turn.is_slave()) {
+    let duty = match (core.leadership.delivers(&core.turn), core.turn.is_slave()) {
         (false, _) => Duty::None,
         (true, false) => Duty::Leads,
         (true, true) => Duty::Acts,
     };
     // Another leader may have ended what this one would ask about.
-    let asks = duty == Duty::Leads && core.in_group().is_none_or(Member::is_sure_to_lead);
+    let asks = duty == Duty::Leads && core.leadership.in_group().is_none_or(Member::is_sure_to_lead);
     let Core { transactions, clients, consumption, turn, .. } = core;
     while asks && let Some((group, pick, command)) = transactions.next_check(turn) {
         let member =
@@ -129,7 +133,7 @@ pub(in crate::broker) fn upkeep(core: &mut Core, actions: &mut Vec<Action>) {
     if !transactions.wants_checkpoint(turn.time.steady) {
         return;
     }
-    let safe = core.safe_end();
+    let safe = core.leadership.safe_end(&core.turn);
     let Core { transactions, consumption, turn, .. } = core;
     if let Some(Positions { halves, operations }) = transactions.checkpoint(turn, safe) {
         for (topic, offset) in [(TRANSACTION_HALF, halves), (TRANSACTION_OP_HALF, operations)] {

@@ -9,8 +9,9 @@
 //! NameServer is its own and begins with it: whether that has heard of a slave yet is chance.
 
 use crate::broker::action::Action;
-use crate::broker::core::Core;
 use crate::broker::group::Members;
+use crate::broker::leadership::Leadership;
+use crate::broker::turn::Turn;
 use crate::ordered::OrderedMap;
 use crate::protocol::ids::{BrokerId, PhysicalOffset};
 use crate::replication::progress::Replica;
@@ -75,20 +76,20 @@ impl OtherCopies {
     }
 }
 
-impl Core {
+impl Leadership {
     /// Whether this master began with nothing and has not heard yet who else there is of its name.
     #[must_use]
     pub fn looks_for_others(&self) -> bool {
-        self.leadership.part.copies.unheard.is_some()
+        self.part.copies.unheard.is_some()
     }
 
     /// A slave has come to the port for the log, and has not followed yet.
-    pub(in crate::broker) fn count_greeting(&mut self, slave: BrokerId, end: PhysicalOffset) {
-        if self.turn.is_slave() || self.leadership.part.is_joining() || self.replica().is_some() {
+    pub(in crate::broker) fn count_greeting(&mut self, turn: &Turn, slave: BrokerId, end: PhysicalOffset) {
+        if turn.is_slave() || self.part.is_joining() || self.replica().is_some() {
             return;
         }
-        let own = self.turn.view.log_range().1;
-        let greetings = self.leadership.part.copies.greeted.entry(slave).or_default();
+        let own = turn.view.log_range().1;
+        let greetings = self.part.copies.greeted.entry(slave).or_default();
         greetings.times += 1;
         greetings.counts = end <= own || greetings.times >= GREETINGS_MAX;
         if greetings.apart.is_none() && greetings.times >= GREETINGS_MAX {
@@ -99,48 +100,47 @@ impl Core {
             ));
         }
         if greetings.counts {
-            self.leadership.part.copies.came(|other, _| other == slave);
+            self.part.copies.came(|other, _| other == slave);
         }
-        self.review_copies();
+        self.review_copies(turn);
     }
 
     /// A slave follows this master.
-    pub(in crate::broker) fn followed_by(&mut self, replica: Replica) {
-        if !self.turn.is_slave() && !self.turn.config.is_elected() {
+    pub(in crate::broker) fn followed_by(&mut self, turn: &Turn, replica: Replica) {
+        if !turn.is_slave() && !turn.config.is_elected() {
             if let Replica::Broker(slave) = replica {
-                self.leadership.part.slaves.follows(slave);
+                self.part.slaves.follows(slave);
             }
-            self.leadership.part.copies.follows(replica);
-            self.review_copies();
+            self.part.copies.follows(replica);
+            self.review_copies(turn);
         }
     }
 
     /// NameServers have said who else there is of this master's name.
-    pub(super) fn others_named(&mut self, Members(members): &Members, actions: &mut Vec<Action>) {
-        if self.leadership.part.copies.unheard.is_none() {
+    pub(super) fn others_named(&mut self, turn: &Turn, Members(members): &Members, actions: &mut Vec<Action>) {
+        if self.part.copies.unheard.is_none() {
             return;
         }
-        let (own, greeted, progress) =
-            (self.turn.identity.id, &self.leadership.part.copies.greeted, &self.leadership.log.progress);
+        let (own, greeted, progress) = (turn.identity.id, &self.part.copies.greeted, &self.log.progress);
         let has_come = |id: BrokerId, address: &str| {
             greeted.get(&id).is_some_and(|greetings| greetings.counts)
                 || progress.sessions().any(|(_, session)| is_link_of(session.replica, id, address))
         };
         let others = members.iter().filter(|(id, address)| **id != own && !has_come(**id, address));
         let unheard: OrderedMap<_, _> = others.map(|(id, address)| (*id, address.clone())).collect();
-        self.leadership.part.copies.unheard = Some(unheard).filter(|unheard| !unheard.is_empty());
-        self.review_copies();
+        self.part.copies.unheard = Some(unheard).filter(|unheard| !unheard.is_empty());
+        self.review_copies(turn);
         // Until then the container holds it back.
-        self.leadership.part.presence = Some(self.presence());
-        actions.extend(self.leadership.part.presence.clone().map(Action::Present));
+        self.part.presence = Some(self.presence());
+        actions.extend(self.part.presence.clone().map(Action::Present));
     }
 
-    fn review_copies(&mut self) {
-        let apart = self.leadership.part.copies.greeted.values().find_map(|greetings| greetings.apart.clone());
+    fn review_copies(&mut self, turn: &Turn) {
+        let apart = self.part.copies.greeted.values().find_map(|greetings| greetings.apart.clone());
         match apart {
-            Some(reason) => self.stand_apart(reason),
+            Some(reason) => self.stand_apart(turn, reason),
             // That is how each pair begins.
-            None => self.leadership.replicas.apart = self.leadership.part.copies.awaits(),
+            None => self.replicas.apart = self.part.copies.awaits(),
         }
     }
 }

@@ -1,10 +1,16 @@
 //! What the core does for [`super::joining`]: the questions, what their answers change, what is refused meanwhile.
 
 use crate::broker::action::{Action, AfterCall};
+use crate::broker::consumption::Consumption;
 use crate::broker::consumption::offsets::ConsumerOffsets;
 use crate::broker::core::Core;
 use crate::broker::error::Error;
 use crate::broker::group::Presence;
+use crate::broker::leadership::Leadership;
+use crate::broker::role::{resume_delays, review};
+use crate::broker::schedule::Schedule;
+use crate::broker::timing::timers_told;
+use crate::broker::turn::Turn;
 use crate::broker::upstream::Upstream;
 use crate::protocol::body::epochs::{EpochEntry, EpochEntryCache};
 use crate::protocol::body::topic::TopicConfigAndMapping;
@@ -29,154 +35,6 @@ const NOTHING_TO_COPY: &str = "it has nothing to copy. If both were told to give
 const ANSWER_MILLIS: u64 = 3_000;
 
 impl Core {
-    /// Whether the log is to become this broker's own as soon as it can.
-    #[must_use]
-    pub fn waits_to_lead(&self) -> bool {
-        if let Some(replica) = self.replica() {
-            return replica.waits_to_lead();
-        }
-        if let Some(member) = &self.leadership.log.member {
-            return member.waits_to_lead();
-        }
-        !self.leadership.part.has_epoch && self.leadership.part.joining.as_ref().is_some_and(Joining::is_about_to_lead)
-    }
-
-    /// The log takes messages from here on: a new epoch begins.
-    pub fn led(&mut self, end: PhysicalOffset) {
-        if self.replica().is_some() {
-            return self.open_epoch(end);
-        }
-        if self.leadership.log.member.is_some() {
-            return self.leadership.log.led(end);
-        }
-        self.leadership.part.has_epoch = true;
-        if let Some(joining) = &self.leadership.part.joining {
-            self.leadership.part.slaves.leads(joining.came());
-        }
-        self.leadership.log.epoch_log.lead(end);
-    }
-
-    /// Whether the log may take over another one's epochs. A member that was slow to greet may do so when this master, which could
-    /// not wait for it, leads already: what it writes is of its own epoch.
-    pub(in crate::broker) fn adopts_epochs(&self) -> bool {
-        !self.leadership.part.has_epoch
-    }
-
-    /// Whether followers may have the log.
-    pub(in crate::broker) fn lets_followers_in(&self) -> bool {
-        if let Some(replica) = self.replica() {
-            return replica.leads();
-        }
-        if let Some(member) = &self.leadership.log.member {
-            return member.lets_followers_in();
-        }
-        self.turn.is_slave() || self.leadership.part.joining.as_ref().is_none_or(Joining::is_leading)
-    }
-
-    /// Whether the log may lose its end to agree with another one: a master fetches what it lacks and gives nothing up.
-    #[must_use]
-    pub fn may_be_cut(&self) -> bool {
-        self.turn.is_slave()
-    }
-
-    /// A slave has come to the port for the log. One that says where it takes requests is asked; one that does not has nothing to give unless
-    /// its log is longer, which a later look at the time ends.
-    pub(in crate::broker) fn greeted(&mut self, slave: BrokerId, address: Option<String>, end: PhysicalOffset) {
-        let has_more = end > self.turn.view.log_range().1;
-        if !self.turn.is_slave()
-            && let Some(joining) = &mut self.leadership.part.joining
-            && (address.is_some() || !has_more)
-        {
-            joining.greeted(slave, address);
-        }
-    }
-
-    /// Goes on with joining.
-    pub(in crate::broker) fn join(&mut self, actions: &mut Vec<Action>) {
-        let Some(joining) = &mut self.leadership.part.joining else { return self.tell_apart(actions) };
-        if joining.is_about_to_lead() && self.leadership.part.has_epoch && self.leadership.log.epoch_log.is_saved() {
-            joining.leads();
-        }
-        let end = self.turn.view.log_range().1;
-        joining.has_timers = self.turn.view.queue_range(WHEEL_TIMER, QueueId(0)).max.0 > 0;
-        // A slave that stands apart has looked at its master, and serves what it has.
-        let following = self.leadership.replicas.following.is_some() || self.leadership.replicas.apart.is_some();
-        let is_slave = self.turn.identity.id != BrokerId::MASTER;
-        let progress = &self.leadership.log.progress;
-        let linked = |member: BrokerId, address: &str| match is_slave {
-            true => following,
-            false => progress.sessions().any(|(_, session)| is_link_of(session.replica, member, address)),
-        };
-        let presence = match joining.step(self.turn.time.steady, self.leadership.part.members.as_ref(), end, linked) {
-            Step::Ask { member, address, question } => {
-                self.leadership.part.next_step = None;
-                self.leadership.part.asked.clone_from(&address);
-                let waits_for = format!("an answer of broker {member} at {address}");
-                let (command, then) = (self.question(question), AfterCall::Joining { question });
-                actions.push(Action::CallMember { address, command, timeout_millis: ANSWER_MILLIS, then });
-                Presence::Joining { waits_for }
-            }
-            Step::Wait { until, waits_for } => {
-                self.leadership.part.next_step = until;
-                Presence::Joining { waits_for }
-            }
-            Step::Lead => {
-                self.leadership.part.next_step = None;
-                actions.push(Action::Follow(Upstream::default()));
-                Presence::Joining { waits_for: "its epoch on disk".to_owned() }
-            }
-            Step::Online => {
-                self.leadership.part.joining = None;
-                self.leadership.part.next_step = None;
-                tracing::info!(broker = %self.turn.identity, "takes part in its group");
-                if !self.turn.is_slave() {
-                    self.resume_delays();
-                }
-                self.review();
-                Presence::Online
-            }
-        };
-        self.remember_source();
-        self.leadership.part.present(presence, actions);
-    }
-
-    /// The container shows that two copies of the log differ, and when they do not any more.
-    fn tell_apart(&mut self, actions: &mut Vec<Action>) {
-        let told = match &self.leadership.part.presence {
-            Some(Presence::Apart { reason }) => Some(reason),
-            _ => None,
-        };
-        if told != self.leadership.replicas.apart.as_ref() {
-            let presence = self.presence();
-            self.leadership.part.presence = Some(presence.clone());
-            actions.push(Action::Present(presence));
-        }
-    }
-
-    /// When joining goes on by itself, or a slave that has stepped back.
-    pub(in crate::broker) fn join_deadline(&self) -> Option<Moment> {
-        let part = &self.leadership.part;
-        part.next_step.into_iter().chain(part.stepped_back.map(|stepped_back| stepped_back.until)).min()
-    }
-
-    fn question(&self, question: Question) -> Command {
-        let code = match question {
-            Question::Log => request::GET_BROKER_EPOCH_CACHE,
-            Question::Exchange => request::EXCHANGE_BROKER_HA_INFO,
-            Question::Topics => request::GET_ALL_TOPIC_CONFIG,
-            Question::Groups => request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG,
-            Question::StepBack => own::STEP_BACK,
-            Question::DelayOffsets => request::GET_ALL_DELAY_OFFSET,
-            Question::Timers => request::GET_TIMER_CHECK_POINT,
-            Question::ConsumerOffsets => request::GET_ALL_CONSUMER_OFFSET,
-        };
-        let mut command = Command { code, ..Command::default() };
-        if question == Question::Exchange && !self.turn.is_slave() {
-            self.encode_ha_info(&mut command);
-        }
-        command
-    }
-
     /// A member has answered a question of joining.
     pub(in crate::broker) fn joining_answered(
         &mut self,
@@ -198,15 +56,6 @@ impl Core {
         }
     }
 
-    /// Whose log a master that gives way needs whole stands in its file before more than a piece of that is here.
-    fn remember_source(&mut self) {
-        if let Some(source) = self.leadership.part.joining.as_ref().and_then(Joining::source)
-            && !self.leadership.part.has_epoch
-        {
-            self.leadership.part.slaves.copies(source);
-        }
-    }
-
     fn take_answer(
         &mut self,
         now: Millis,
@@ -215,10 +64,10 @@ impl Core {
         actions: &mut Vec<Action>,
     ) -> Result<Option<PhysicalOffset>, String> {
         match question {
-            Question::Log => return self.longer_log(answer, actions),
+            Question::Log => return self.leadership.longer_log(&self.turn, answer, actions),
             Question::Exchange if self.turn.is_slave() => {
                 let info = ExchangeHaInfo::decode(&answer.ext).map_err(|error| error.to_string())?;
-                self.follow_master(&info, actions);
+                follow_master(&info, actions);
             }
             Question::Exchange => {}
             Question::Topics => {
@@ -237,9 +86,9 @@ impl Core {
             }
             Question::DelayOffsets => {
                 self.schedule.delays.raise(&answer.body.to_bytes()).map_err(|error| error.to_string())?;
-                self.resume_delays();
+                resume_delays(&mut self.schedule, &self.leadership, &self.turn);
             }
-            Question::Timers => self.timers_told(answer),
+            Question::Timers => timers_told(&mut self.schedule, answer),
             Question::ConsumerOffsets => {
                 let offsets = ConsumerOffsets::from_json(&answer.body.to_bytes()).map_err(|error| error.to_string())?;
                 let topics = &self.catalogue.topics;
@@ -249,26 +98,131 @@ impl Core {
                 tracing::info!(broker = %self.turn.identity, raised, ?version, "took consumer offsets of a slave over");
                 // It gets offsets sooner than bytes.
                 if self.leadership.part.joining.as_ref().is_some_and(|joining| joining.has_lost_power) {
-                    self.lower_offsets();
+                    lower_offsets(&mut self.consumption, &mut self.leadership, &self.turn);
                 }
             }
         }
         Ok(None)
     }
+}
 
-    /// The master has lost its power: offsets are saved beside the log, and may have outlived its end. Whether any was moved back.
-    pub(in crate::broker) fn lower_offsets(&mut self) -> bool {
-        if let Some(joining) = &mut self.leadership.part.joining {
-            joining.has_lost_power = true;
+impl Leadership {
+    /// Whether the log is to become this broker's own as soon as it can.
+    #[must_use]
+    pub fn waits_to_lead(&self) -> bool {
+        if let Some(replica) = self.replica() {
+            return replica.waits_to_lead();
         }
-        let view = &self.turn.view;
-        let end = |topic: &str, queue| view.next_number(topic, queue).max(view.queue_range(topic, queue).max);
-        self.consumption.offsets.lower(|topic, queue| Some(end(topic, queue)))
+        if let Some(member) = &self.log.member {
+            return member.waits_to_lead();
+        }
+        !self.part.has_epoch && self.part.joining.as_ref().is_some_and(Joining::is_about_to_lead)
+    }
+
+    /// The log takes messages from here on: a new epoch begins.
+    pub fn led(&mut self, turn: &Turn, end: PhysicalOffset) {
+        if self.replica().is_some() {
+            return self.open_epoch(turn, end);
+        }
+        if self.log.member.is_some() {
+            return self.log.led(end);
+        }
+        self.part.has_epoch = true;
+        if let Some(joining) = &self.part.joining {
+            self.part.slaves.leads(joining.came());
+        }
+        self.log.epoch_log.lead(end);
+    }
+
+    /// Whether the log may take over another one's epochs. A member that was slow to greet may do so when this master, which could
+    /// not wait for it, leads already: what it writes is of its own epoch.
+    pub(in crate::broker) fn adopts_epochs(&self) -> bool {
+        !self.part.has_epoch
+    }
+
+    /// Whether followers may have the log.
+    pub(in crate::broker) fn lets_followers_in(&self, turn: &Turn) -> bool {
+        if let Some(replica) = self.replica() {
+            return replica.leads();
+        }
+        if let Some(member) = &self.log.member {
+            return member.lets_followers_in();
+        }
+        turn.is_slave() || self.part.joining.as_ref().is_none_or(Joining::is_leading)
+    }
+
+    /// A slave has come to the port for the log. One that says where it takes requests is asked; one that does not has nothing to give unless
+    /// its log is longer, which a later look at the time ends.
+    pub(in crate::broker) fn greeted(
+        &mut self,
+        turn: &Turn,
+        slave: BrokerId,
+        address: Option<String>,
+        end: PhysicalOffset,
+    ) {
+        let has_more = end > turn.view.log_range().1;
+        if !turn.is_slave()
+            && let Some(joining) = &mut self.part.joining
+            && (address.is_some() || !has_more)
+        {
+            joining.greeted(slave, address);
+        }
+    }
+
+    /// The container shows that two copies of the log differ, and when they do not any more.
+    fn tell_apart(&mut self, actions: &mut Vec<Action>) {
+        let told = match &self.part.presence {
+            Some(Presence::Apart { reason }) => Some(reason),
+            _ => None,
+        };
+        if told != self.replicas.apart.as_ref() {
+            let presence = self.presence();
+            self.part.presence = Some(presence.clone());
+            actions.push(Action::Present(presence));
+        }
+    }
+
+    /// When joining goes on by itself, or a slave that has stepped back.
+    pub(in crate::broker) fn join_deadline(&self) -> Option<Moment> {
+        let part = &self.part;
+        part.next_step.into_iter().chain(part.stepped_back.map(|stepped_back| stepped_back.until)).min()
+    }
+
+    fn question(&self, turn: &Turn, question: Question) -> Command {
+        let code = match question {
+            Question::Log => request::GET_BROKER_EPOCH_CACHE,
+            Question::Exchange => request::EXCHANGE_BROKER_HA_INFO,
+            Question::Topics => request::GET_ALL_TOPIC_CONFIG,
+            Question::Groups => request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG,
+            Question::StepBack => own::STEP_BACK,
+            Question::DelayOffsets => request::GET_ALL_DELAY_OFFSET,
+            Question::Timers => request::GET_TIMER_CHECK_POINT,
+            Question::ConsumerOffsets => request::GET_ALL_CONSUMER_OFFSET,
+        };
+        let mut command = Command { code, ..Command::default() };
+        if question == Question::Exchange && !turn.is_slave() {
+            self.encode_ha_info(turn, &mut command);
+        }
+        command
+    }
+
+    /// Whose log a master that gives way needs whole stands in its file before more than a piece of that is here.
+    fn remember_source(&mut self) {
+        if let Some(source) = self.part.joining.as_ref().and_then(Joining::source)
+            && !self.part.has_epoch
+        {
+            self.part.slaves.copies(source);
+        }
     }
 
     /// A member has said whose bytes are in its log. When they are those of this one and more, this one follows it to there.
-    fn longer_log(&self, answer: &Command, actions: &mut Vec<Action>) -> Result<Option<PhysicalOffset>, String> {
-        let needs_a_log = self.leadership.part.joining.as_ref().is_some_and(Joining::needs_a_log);
+    fn longer_log(
+        &self,
+        turn: &Turn,
+        answer: &Command,
+        actions: &mut Vec<Action>,
+    ) -> Result<Option<PhysicalOffset>, String> {
+        let needs_a_log = self.part.joining.as_ref().is_some_and(Joining::needs_a_log);
         let Some(ha_address) = EpochCacheResponse::decode(&answer.ext).ok().and_then(|header| header.ha_server_address)
         else {
             return if needs_a_log { Err(NOTHING_TO_COPY.to_owned()) } else { Ok(None) };
@@ -277,7 +231,7 @@ impl Core {
         let epoch = |entry: &EpochEntry| Epoch { number: entry.epoch, start: PhysicalOffset(entry.start_offset) };
         let theirs = Epochs::new(cache.epoch_list.iter().map(epoch));
         let (own, end, other) =
-            (self.leadership.log.epoch_log.epochs(), self.turn.view.log_range().1, PhysicalOffset(cache.max_offset));
+            (self.log.epoch_log.epochs(), turn.view.log_range().1, PhysicalOffset(cache.max_offset));
         if needs_a_log && other.0 == 0 {
             return Err(NOTHING_TO_COPY.to_owned());
         }
@@ -290,34 +244,108 @@ impl Core {
             false => own.agreement(end, &theirs, other),
         };
         if agreement != Some(end) || other <= end {
-            tracing::warn!(broker = %self.turn.identity, member = cache.broker_id, %end, %other,
+            tracing::warn!(broker = %turn.identity, member = cache.broker_id, %end, %other,
                 "a slave has other bytes than this master: it will be cut back");
             return Ok(None);
         }
-        tracing::warn!(broker = %self.turn.identity, member = cache.broker_id, %end, %other,
+        tracing::warn!(broker = %turn.identity, member = cache.broker_id, %end, %other,
             "a slave has more of the log than this master, which fetches it");
-        let address = Some(self.leadership.part.asked.clone());
+        let address = Some(self.part.asked.clone());
         let upstream = Upstream { address, ha_address: Some(ha_address.to_owned()), local_link: None };
         actions.push(Action::Follow(upstream));
         Ok(Some(other))
     }
 
-    /// The master has said where it is; a member that named nothing has no place to follow.
-    pub(in crate::broker) fn follow_master(&self, info: &ExchangeHaInfo<'_>, actions: &mut Vec<Action>) {
-        let Some(ha_address) = info.master_ha_address.filter(|address| !address.is_empty()) else { return };
-        let address = info.master_address.filter(|address| !address.is_empty()).map(str::to_owned);
-        let upstream = Upstream { address, ha_address: Some(ha_address.to_owned()), local_link: None };
-        actions.push(Action::Follow(upstream));
-    }
-
     /// Refuses what a joining broker must not do, because others may know better.
-    pub(in crate::broker) fn check_joining(&self, needs: Needs) -> Result<(), Error> {
+    pub(in crate::broker) fn check_joining(&self, turn: &Turn, needs: Needs) -> Result<(), Error> {
         let Presence::Joining { waits_for } = self.presence() else { return Ok(()) };
         let is_refused = match needs {
             Needs::Write | Needs::GiveBack | Needs::Lock | Needs::Read | Needs::Position | Needs::Online => true,
-            Needs::Source => !self.turn.is_slave(),
+            Needs::Source => !turn.is_slave(),
             Needs::Nothing | Needs::Tables | Needs::Rewind | Needs::Ends => false,
         };
         if is_refused { Err(Error::Joining { waits_for }) } else { Ok(()) }
     }
+}
+
+/// Whether the log may lose its end to agree with another one: a master fetches what it lacks and gives nothing up.
+#[must_use]
+pub fn may_be_cut(turn: &Turn) -> bool {
+    turn.is_slave()
+}
+
+/// Goes on with joining.
+pub(in crate::broker) fn join(
+    schedule: &mut Schedule,
+    leadership: &mut Leadership,
+    turn: &Turn,
+    actions: &mut Vec<Action>,
+) {
+    let Some(joining) = &mut leadership.part.joining else { return leadership.tell_apart(actions) };
+    if joining.is_about_to_lead() && leadership.part.has_epoch && leadership.log.epoch_log.is_saved() {
+        joining.leads();
+    }
+    let end = turn.view.log_range().1;
+    joining.has_timers = turn.view.queue_range(WHEEL_TIMER, QueueId(0)).max.0 > 0;
+    // A slave that stands apart has looked at its master, and serves what it has.
+    let following = leadership.replicas.following.is_some() || leadership.replicas.apart.is_some();
+    let is_slave = turn.identity.id != BrokerId::MASTER;
+    let progress = &leadership.log.progress;
+    let linked = |member: BrokerId, address: &str| match is_slave {
+        true => following,
+        false => progress.sessions().any(|(_, session)| is_link_of(session.replica, member, address)),
+    };
+    let presence = match joining.step(turn.time.steady, leadership.part.members.as_ref(), end, linked) {
+        Step::Ask { member, address, question } => {
+            leadership.part.next_step = None;
+            leadership.part.asked.clone_from(&address);
+            let waits_for = format!("an answer of broker {member} at {address}");
+            let (command, then) = (leadership.question(turn, question), AfterCall::Joining { question });
+            actions.push(Action::CallMember { address, command, timeout_millis: ANSWER_MILLIS, then });
+            Presence::Joining { waits_for }
+        }
+        Step::Wait { until, waits_for } => {
+            leadership.part.next_step = until;
+            Presence::Joining { waits_for }
+        }
+        Step::Lead => {
+            leadership.part.next_step = None;
+            actions.push(Action::Follow(Upstream::default()));
+            Presence::Joining { waits_for: "its epoch on disk".to_owned() }
+        }
+        Step::Online => {
+            leadership.part.joining = None;
+            leadership.part.next_step = None;
+            tracing::info!(broker = %turn.identity, "takes part in its group");
+            if !turn.is_slave() {
+                resume_delays(schedule, leadership, turn);
+            }
+            review(schedule, leadership, turn);
+            Presence::Online
+        }
+    };
+    leadership.remember_source();
+    leadership.part.present(presence, actions);
+}
+
+/// The master has lost its power: offsets are saved beside the log, and may have outlived its end. Whether any was moved back.
+pub(in crate::broker) fn lower_offsets(
+    consumption: &mut Consumption,
+    leadership: &mut Leadership,
+    turn: &Turn,
+) -> bool {
+    if let Some(joining) = &mut leadership.part.joining {
+        joining.has_lost_power = true;
+    }
+    let view = &turn.view;
+    let end = |topic: &str, queue| view.next_number(topic, queue).max(view.queue_range(topic, queue).max);
+    consumption.offsets.lower(|topic, queue| Some(end(topic, queue)))
+}
+
+/// The master has said where it is; a member that named nothing has no place to follow.
+pub(in crate::broker) fn follow_master(info: &ExchangeHaInfo<'_>, actions: &mut Vec<Action>) {
+    let Some(ha_address) = info.master_ha_address.filter(|address| !address.is_empty()) else { return };
+    let address = info.master_address.filter(|address| !address.is_empty()).map(str::to_owned);
+    let upstream = Upstream { address, ha_address: Some(ha_address.to_owned()), local_link: None };
+    actions.push(Action::Follow(upstream));
 }

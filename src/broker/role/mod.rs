@@ -18,17 +18,19 @@
 //! joins lets no follower in, and begins no epoch, before it has what its followers have.
 
 mod copies;
-mod entry;
+pub(super) mod entry;
 pub(super) mod joining;
 pub(super) mod slaves;
 mod stepping_back;
 
+use crate::broker::requests::pull::master_is_back;
 use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset};
 
 use super::action::Action;
-use super::core::Core;
+use super::consumption::Consumption;
 use super::group::{Members, Presence};
 use super::leadership::Leadership;
+use super::schedule::Schedule;
 use super::turn::Turn;
 use copies::OtherCopies;
 use joining::{Awaited, Joining};
@@ -117,15 +119,15 @@ impl Leadership {
     }
 }
 
-impl Core {
+impl Leadership {
     /// Whether it takes part.
     #[must_use]
     pub fn presence(&self) -> Presence {
         if let Some(waits_for) = self.replica().and_then(|replica| replica.waits_for()) {
             return Presence::Joining { waits_for };
         }
-        match (&self.leadership.part.joining, &self.leadership.part.presence) {
-            (None, _) => match &self.leadership.replicas.apart {
+        match (&self.part.joining, &self.part.presence) {
+            (None, _) => match &self.replicas.apart {
                 Some(reason) => Presence::Apart { reason: reason.clone() },
                 None => Presence::Online,
             },
@@ -135,69 +137,74 @@ impl Core {
     }
 
     /// Whether messages that come due leave their delay levels here: at the master, or at the slave that acts for it.
-    pub(super) fn delivers(&self) -> bool {
-        !self.leadership.part.is_joining()
-            && (!self.turn.is_slave() || self.leadership.part.is_acting())
-            && !self.is_fenced()
+    pub(super) fn delivers(&self, turn: &Turn) -> bool {
+        !self.part.is_joining() && (!turn.is_slave() || self.part.is_acting()) && !self.is_fenced(turn)
     }
 
     /// Whether a consumer that finds nothing here can ask the master.
-    pub(super) fn master_is_there(&self) -> bool {
-        match self.turn.config.group.acting_master {
-            true => self.leadership.part.has_master(),
-            false => self.leadership.replicas.following.is_some(),
+    pub(super) fn master_is_there(&self, turn: &Turn) -> bool {
+        match turn.config.group.acting_master {
+            true => self.part.has_master(),
+            false => self.replicas.following.is_some(),
         }
     }
 
     /// Living members, this one counted.
-    pub(super) fn alive(&self) -> usize {
-        self.leadership.part.alive(self.turn.identity.id).unwrap_or(self.turn.config.replication.total as usize)
+    pub(super) fn alive(&self, turn: &Turn) -> usize {
+        self.part.alive(turn.identity.id).unwrap_or(turn.config.replication.total as usize)
     }
+}
 
-    /// The NameServers have said who is there.
-    pub(super) fn members_named(&mut self, members: Members, actions: &mut Vec<Action>) {
-        self.others_named(&members, actions);
-        if !self.turn.config.group.acting_master {
-            return;
-        }
-        let had_master = self.leadership.part.has_master();
-        self.leadership.part.members = Some(members);
-        self.review();
-        if self.turn.is_slave() && !had_master && self.leadership.part.has_master() {
-            self.leadership.part.stepped_back = None;
-            self.master_is_back(actions);
-        }
+/// The NameServers have said who is there.
+pub(super) fn members_named(
+    consumption: &mut Consumption,
+    schedule: &mut Schedule,
+    leadership: &mut Leadership,
+    turn: &Turn,
+    members: Members,
+    actions: &mut Vec<Action>,
+) {
+    leadership.others_named(turn, &members, actions);
+    if !turn.config.group.acting_master {
+        return;
     }
+    let had_master = leadership.part.has_master();
+    leadership.part.members = Some(members);
+    review(schedule, leadership, turn);
+    if turn.is_slave() && !had_master && leadership.part.has_master() {
+        leadership.part.stepped_back = None;
+        master_is_back(consumption, actions);
+    }
+}
 
-    /// Begins to act, or ends it.
-    fn review(&mut self) {
-        let own = self.turn.identity.id;
-        let smaller = |Members(members): &Members| members.keys().any(|id| *id < own);
-        let acts = self.turn.config.group.acting_master
-            && self.turn.is_slave()
-            && !self.leadership.part.is_joining()
-            && self.leadership.part.members.as_ref().is_some_and(|members| !smaller(members));
-        if acts == self.leadership.part.acting {
-            return;
-        }
-        self.leadership.part.acting = acts;
-        let broker = &self.turn.identity;
-        if acts {
-            tracing::warn!(%broker, "acts for its master, which the NameServers do not know any more");
-            self.resume_delays();
-        } else {
-            tracing::info!(%broker, "acts no more, a broker with a smaller id is there");
-        }
+/// Begins to act, or ends it.
+fn review(schedule: &mut Schedule, leadership: &mut Leadership, turn: &Turn) {
+    let own = turn.identity.id;
+    let smaller = |Members(members): &Members| members.keys().any(|id| *id < own);
+    let acts = turn.config.group.acting_master
+        && turn.is_slave()
+        && !leadership.part.is_joining()
+        && leadership.part.members.as_ref().is_some_and(|members| !smaller(members));
+    if acts == leadership.part.acting {
+        return;
     }
+    leadership.part.acting = acts;
+    let broker = &turn.identity;
+    if acts {
+        tracing::warn!(%broker, "acts for its master, which the NameServers do not know any more");
+        resume_delays(schedule, leadership, turn);
+    } else {
+        tracing::info!(%broker, "acts no more, a broker with a smaller id is there");
+    }
+}
 
-    /// The positions of the delay levels come from another broker, whose queues may be longer.
-    pub(super) fn resume_delays(&mut self) {
-        let (view, acts) = (&self.turn.view, self.others_may_have_more());
-        self.schedule.delays.resume(self.turn.time, acts, |queue| {
-            let range = view.queue_range(crate::protocol::topic_name::SCHEDULE, queue);
-            (range.min, range.max)
-        });
-    }
+/// The positions of the delay levels come from another broker, whose queues may be longer.
+pub(super) fn resume_delays(schedule: &mut Schedule, leadership: &Leadership, turn: &Turn) {
+    let (view, acts) = (&turn.view, leadership.others_may_have_more(turn));
+    schedule.delays.resume(turn.time, acts, |queue| {
+        let range = view.queue_range(crate::protocol::topic_name::SCHEDULE, queue);
+        (range.min, range.max)
+    });
 }
 
 #[cfg(test)]

@@ -9,6 +9,8 @@ use crate::broker::action::Action;
 use crate::broker::answers::ok;
 use crate::broker::core::Core;
 use crate::broker::error::Error;
+use crate::broker::leadership::Leadership;
+use crate::broker::turn::Turn;
 use crate::protocol::command::Command;
 use crate::protocol::ids::Moment;
 
@@ -46,15 +48,17 @@ impl Core {
     pub(in crate::broker) fn stand_back(&mut self, actions: &mut Vec<Action>) {
         let now = self.turn.time.steady;
         self.leadership.part.stepped_back.take_if(|stepped_back| stepped_back.until <= now);
-        if self.leadership.part.stepped_back.is_some() && self.delivers() {
+        if self.leadership.part.stepped_back.is_some() && self.leadership.delivers(&self.turn) {
             self.schedule.timers.pause(now);
             self.transactions.end_round(&self.turn);
             self.pops.dismiss_polls(&self.turn, actions);
         }
     }
+}
 
-    /// Whether it [`delivers`](Core::delivers), and has not stepped back.
-    pub(in crate::broker) fn begins_deliveries(&self) -> bool {
-        self.delivers() && self.leadership.part.stepped_back.is_none()
+impl Leadership {
+    /// Whether it [`delivers`](Leadership::delivers), and has not stepped back.
+    pub(in crate::broker) fn begins_deliveries(&self, turn: &Turn) -> bool {
+        self.delivers(turn) && self.part.stepped_back.is_none()
     }
 }

@@ -7,6 +7,7 @@ use crate::broker::Original;
 use crate::broker::action::{Action, AfterCall, AfterEscape};
 use crate::broker::event::Event;
 use crate::broker::group::{Members, Presence};
+use crate::broker::role::entry::may_be_cut;
 use crate::broker::testing::{Bench, START, client, command, shown};
 use crate::protocol::codes::request::*;
 use crate::protocol::codes::{own, response};
@@ -250,10 +251,14 @@ fn a_slave_is_a_copy_when_its_disk_has_what_it_got() {
     bench.jobs_run = false;
     delayed(&mut bench, "a");
     bench.event(Event::Original(Original::Ends(bench.machine.core.turn.view.log_range().1)));
-    assert!(bench.machine.core.copying().is_some_and(|copying| copying.is_awaited()));
+    assert!(
+        bench.machine.core.leadership.copying(&bench.machine.core.turn,).is_some_and(|copying| copying.is_awaited())
+    );
     bench.jobs_run = true;
     bench.pass(0);
-    assert!(bench.machine.core.copying().is_some_and(|copying| !copying.is_awaited()));
+    assert!(
+        bench.machine.core.leadership.copying(&bench.machine.core.turn,).is_some_and(|copying| !copying.is_awaited())
+    );
 }
 
 #[test]
@@ -281,12 +286,15 @@ fn a_master_fetches_what_only_its_slave_has() {
     check(r#"{"epochList":[{"epoch":3,"startOffset":0},{"epoch":4,"startOffset":7}],"maxOffset":MORE}"#, &leads);
     let fetch = [r#"follow Some("10.0.0.1:10911") Some("10.0.0.1:10912")"#];
     let mut bench = check(r#"{"epochList":[{"epoch":3,"startOffset":0}],"maxOffset":MORE}"#, &fetch);
-    let nobody_comes_in = |bench: &Bench| !bench.machine.core.lets_followers_in() && !bench.machine.core.may_be_cut();
+    let nobody_comes_in = |bench: &Bench| {
+        !bench.machine.core.leadership.lets_followers_in(&bench.machine.core.turn)
+            && !may_be_cut(&bench.machine.core.turn)
+    };
     assert!(nobody_comes_in(&bench));
     let copy = message(&bench, "t", "KEYS\u{1}k\u{2}".to_owned());
     bench.copied(copy);
     assert_eq!(wants(&mut bench), leads);
-    assert!(bench.machine.core.lets_followers_in());
+    assert!(bench.machine.core.leadership.lets_followers_in(&bench.machine.core.turn,));
     // A greeting that was under way for long.
     let late = Epochs::new([Epoch { number: 3, start: PhysicalOffset(0) }]);
     bench.event(Event::Replication(Incoming::Adopt { epochs: late, term: None }));
@@ -390,7 +398,11 @@ fn a_master_is_held_back_while_another_one_may_have_a_copy_that_it_has_not() {
                     bench.event(Event::Replication(Incoming::Greeted { slave, address: None, end }));
                 }
             }
-            assert_eq!(matches!(bench.machine.core.presence(), Presence::Apart { .. }), *held, "step {number}");
+            assert_eq!(
+                matches!(bench.machine.core.leadership.presence(), Presence::Apart { .. }),
+                *held,
+                "step {number}"
+            );
         }
     };
     // Nobody else is there, and whoever comes later began later.

@@ -15,6 +15,7 @@ use hashbrown::HashMap;
 
 use crate::ordered::OrderedMap;
 use crate::protocol::ids::Moment;
+use crate::store::Appended;
 
 use super::consumption::offsets::TopicGroup;
 pub use counts::{GroupStats, GroupTotals, KindCounts, MessageKind, SIZE_BOUNDS, Sizes, TopicStats};
@@ -210,6 +211,11 @@ impl Stats {
         if !stats.is_shown {
             self.other_topics[kind as usize].put(messages, bytes);
         }
+    }
+
+    /// The same for what an append has stored.
+    pub fn appended(&mut self, now: Moment, topic: &Arc<str>, kind: Option<MessageKind>, appended: &Appended) {
+        self.put(now, topic, kind, appended.physical.len() as u64, appended.bytes());
     }
 
     /// Counts messages that were handed out.

@@ -45,7 +45,7 @@ pub struct Life {
 
 impl Life {
     pub fn replica(&self) -> &Replica {
-        self.machine.core.replica().unwrap()
+        self.machine.core.leadership.replica().unwrap()
     }
 }
 

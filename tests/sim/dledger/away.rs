@@ -59,7 +59,7 @@ fn dledger_member_away_longer_than_retention() {
     }
     let [own, other] = [away, 0].map(|member| world.nodes[member].life.as_ref().unwrap());
     assert!(world.first(away) > end);
-    assert_eq!(own.machine.core.in_group().unwrap().raft().doubt(), None, "it is whole");
+    assert_eq!(own.machine.core.leadership.in_group().unwrap().raft().doubt(), None, "it is whole");
     for queue in [0, 1].map(QueueId) {
         let [own, other] = [own, other].map(|living| living.machine.store.view().queue_range("T", queue).max);
         assert!(own == other && own.0 > 0, "queue {queue} goes on with the same numbers: {own} and {other}");

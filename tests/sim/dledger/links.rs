@@ -168,7 +168,7 @@ impl World {
             return self.closed(id, follower, &closed);
         }
         let term = living.linked.0;
-        if !living.machine.core.follows_in(term) {
+        if !living.machine.core.leadership.follows_in(term) {
             self.coverage.met("frames from a term that is over");
         }
         let incoming = match bytes.is_empty() {

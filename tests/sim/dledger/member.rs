@@ -139,13 +139,13 @@ impl Life {
         if bug == Some(Bug::VoteInDoubt) {
             vote_in_doubt(&mut core, &store, now, seed);
         }
-        let log = core.log_state(&store, 0);
+        let log = core.leadership.log_state(&core.turn, &store, 0);
         let options = mqcontainer::broker::link_options(config);
         let id = core.announcement().identity.id;
         Ok(Life {
             number,
             config: Arc::clone(config),
-            copying: core.copying(),
+            copying: core.leadership.copying(&core.turn),
             machine: Machine::new(store, core),
             inputs: Inputs::default(),
             requests_waiting: 0,
@@ -170,12 +170,13 @@ impl Life {
 
     /// Whether messages are its to number.
     pub fn leads(&self) -> bool {
-        self.machine.core.in_group().is_some_and(Member::leads)
+        self.machine.core.leadership.in_group().is_some_and(Member::leads)
     }
 
     /// Whether the next one may be stopped, or get another disk: what `/readyz` says.
     pub fn is_ready(&self) -> bool {
-        let has_leader = self.machine.core.raft_status().is_some_and(|raft_status| raft_status.leader.is_some());
+        let has_leader =
+            self.machine.core.leadership.raft_status().is_some_and(|raft_status| raft_status.leader.is_some());
         has_leader && !self.copying.is_some_and(|copying| copying.is_awaited())
     }
 
@@ -188,7 +189,7 @@ impl Life {
 
 /// A member that lacks bytes votes as if it had them.
 fn vote_in_doubt(core: &mut Core, store: &Store, now: Now, seed: u64) {
-    let Some(member) = core.in_group() else { return };
+    let Some(member) = core.leadership.in_group() else { return };
     if member.raft().doubt().is_none() {
         return;
     }
@@ -198,5 +199,5 @@ fn vote_in_doubt(core: &mut Core, store: &Store, now: Now, seed: u64) {
         Options { heartbeat_millis: HEARTBEAT_MILLIS, election_min_millis, election_max_millis, ..Options::default() };
     let (me, group) = (member.me(), member.group().to_string());
     let raft = Raft::new(options, me, hard, store.committed(), now.steady, seed);
-    core.take_part(Member::new(raft, me, &group, now.steady));
+    core.leadership.take_part(Member::new(raft, me, &group, now.steady));
 }

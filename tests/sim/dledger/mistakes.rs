@@ -44,7 +44,7 @@ impl Life {
         match (bug, input) {
             (Bug::SkipEnds, Input::Link(incoming)) => {
                 if let Incoming::Received { at, bytes, term, .. } = &incoming
-                    && core.follows_in(*term)
+                    && core.leadership.follows_in(*term)
                     && at.0 > 0
                     && store.written().0 == 0
                 {
@@ -57,7 +57,7 @@ impl Life {
                 let answer = answer.map(|answer| if answer.code == 0 { without_ends(&answer) } else { answer });
                 Some(Input::Event(Event::Called { then: AfterCall::QueueEnds, answer }))
             }
-            (Bug::ForgetChanges, Input::Job(done)) if core.waits_to_lead() => {
+            (Bug::ForgetChanges, Input::Job(done)) if core.leadership.waits_to_lead() => {
                 let events = store.complete(done, now.wall);
                 drop(store.take_undispatched_changes());
                 events.into_iter().find_map(|event| match event {

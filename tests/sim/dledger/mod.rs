@@ -421,7 +421,12 @@ impl World {
     fn may_write(&self, member: usize) -> bool {
         let runs = self.nodes[member].stopped_until <= self.now;
         self.nodes[member].life.as_ref().filter(|living| runs && living.leads()).is_some_and(|living| {
-            living.machine.core.in_group().is_some_and(|group| group.raft().may_accept_writes(self.both(member).steady))
+            living
+                .machine
+                .core
+                .leadership
+                .in_group()
+                .is_some_and(|group| group.raft().may_accept_writes(self.both(member).steady))
         })
     }
 

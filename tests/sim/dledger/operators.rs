@@ -15,7 +15,7 @@ impl World {
         let Some(leader) = self.leader() else { return };
         let other = usize::try_from(self.chance.below(self.nodes.len() as u64)).unwrap();
         let Some(living) = &self.nodes[leader].life else { return };
-        let Some(group) = living.machine.core.in_group() else { return };
+        let Some(group) = living.machine.core.leadership.in_group() else { return };
         let present = group.raft().membership().clone();
         let (mut voters, mut learners) = (present.voters.clone(), present.learners.clone());
         let id = MemberId(u32::try_from(other).unwrap());

@@ -141,7 +141,7 @@ impl World {
 
     fn reign(&self, member: usize) -> Option<(usize, u64, i32)> {
         let living = self.nodes[member].life.as_ref()?;
-        Some((member, living.number, living.machine.core.in_group()?.term().0))
+        Some((member, living.number, living.machine.core.leadership.in_group()?.term().0))
     }
 
     fn look_at(&mut self, member: usize, name: String, is_leader: bool) {
@@ -238,7 +238,7 @@ impl World {
     fn settled_members(&self) -> Vec<usize> {
         let leader = (0..self.nodes.len()).find(|member| self.may_write(*member));
         let living = leader.and_then(|leader| self.nodes[leader].life.as_ref());
-        let group = living.and_then(|living| living.machine.core.in_group());
+        let group = living.and_then(|living| living.machine.core.leadership.in_group());
         group.map(|group| group.raft().membership().members().map(|id| id.0 as usize).collect()).unwrap_or_default()
     }
 

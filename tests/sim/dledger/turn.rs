@@ -235,7 +235,7 @@ impl Life {
         });
         self.led_at_failure = led;
         (self.target, self.source) = (outcome.target, outcome.source);
-        self.copying = self.machine.core.copying();
+        self.copying = self.machine.core.leadership.copying(&self.machine.core.turn);
         self.log = self.machine.log_state();
         if let Some(bug) = self.bug {
             self.mistake(bug, now, &mut outcome);

@@ -24,7 +24,7 @@ impl World {
 
     fn look_at_role(&mut self, member: usize) -> Result<(), String> {
         let Some(living) = &self.nodes[member].life else { return Ok(()) };
-        let Some(group) = living.machine.core.in_group() else { return Err("no member".to_owned()) };
+        let Some(group) = living.machine.core.leadership.in_group() else { return Err("no member".to_owned()) };
         if group.raft().role() != raft::Role::Leader {
             return Ok(());
         }
@@ -38,7 +38,7 @@ impl World {
             self.tell(|| format!("n{member} leads term {term}"));
         }
         let Some(living) = &mut self.nodes[member].life else { return Ok(()) };
-        let Some(group) = living.machine.core.in_group() else { return Ok(()) };
+        let Some(group) = living.machine.core.leadership.in_group() else { return Ok(()) };
         if group.raft().membership().id != living.members {
             living.members = group.raft().membership().id;
             self.coverage.met("memberships");
@@ -147,7 +147,7 @@ impl World {
         let Some(leader) = (0..self.nodes.len()).find(|member| self.may_write(*member)) else { return false };
         let state = |member: usize| {
             let living = self.nodes[member].life.as_ref()?;
-            let membership = living.machine.core.in_group()?.raft().membership().clone();
+            let membership = living.machine.core.leadership.in_group()?.raft().membership().clone();
             Some((living.machine.store.written(), living.machine.store.committed(), membership))
         };
         let Some(led) = state(leader) else { return false };
@@ -160,8 +160,12 @@ impl World {
     pub(super) fn ends(&self) -> String {
         let end = |(member, node): (usize, &super::Node)| {
             let Some(living) = &node.life else { return format!("n{member} is dead") };
-            let group =
-                living.machine.core.in_group().map(|group| (group.raft_status(), group.raft().membership().clone()));
+            let group = living
+                .machine
+                .core
+                .leadership
+                .in_group()
+                .map(|group| (group.raft_status(), group.raft().membership().clone()));
             let (written, committed) = (living.machine.store.written(), living.machine.store.committed());
             format!("n{member} written {written} committed {committed} {group:?}")
         };
@@ -171,7 +175,7 @@ impl World {
 }
 
 fn voters_of(living: &Life) -> Vec<usize> {
-    let group = living.machine.core.in_group();
+    let group = living.machine.core.leadership.in_group();
     group
         .map(|group| group.raft().membership().voters.iter().map(|voter| voter.0 as usize).collect())
         .unwrap_or_default()

@@ -179,7 +179,7 @@ impl World {
         }
         let stands_apart = |member: &usize| {
             let living = self.members[*member].life.as_ref();
-            living.is_some_and(|living| living.machine.core.stands_apart().is_some())
+            living.is_some_and(|living| living.machine.core.leadership.stands_apart().is_some())
         };
         let Some(follower) = (1..self.members.len()).find(stands_apart) else {
             self.empty_outrun();

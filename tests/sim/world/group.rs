@@ -64,10 +64,9 @@ impl World {
             // What cuts a machine off from another one may cut it off from the NameServer.
             let is_heard = !self.network.is_cut_off(member.node) || self.group.chance.percent(20);
             if is_heard
-                && member
-                    .life
-                    .as_ref()
-                    .is_some_and(|living| !matches!(living.machine.core.presence(), Presence::Joining { .. }))
+                && member.life.as_ref().is_some_and(|living| {
+                    !matches!(living.machine.core.leadership.presence(), Presence::Joining { .. })
+                })
             {
                 *until = self.now + self.group.expiry;
             }

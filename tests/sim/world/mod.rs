@@ -605,7 +605,7 @@ impl World {
             member
                 .life
                 .as_ref()
-                .is_some_and(|living| matches!(living.machine.core.presence(), Presence::Joining { .. }))
+                .is_some_and(|living| matches!(living.machine.core.leadership.presence(), Presence::Joining { .. }))
         };
         converged::check_none_joins(self.members.iter().filter(joining).count())?;
         for member in 1..self.members.len() {

@@ -56,7 +56,7 @@ impl World {
     /// What `/readyz` would say of a member.
     fn is_ready(&self, member: usize) -> bool {
         let Some(living) = &self.members[member].life else { return false };
-        let takes_part = living.machine.core.presence() == Presence::Online;
+        let takes_part = living.machine.core.leadership.presence() == Presence::Online;
         takes_part && !living.copying.is_some_and(|copying| copying.is_awaited()) || self.bug == Some(Bug::ReadyAtOnce)
     }
 

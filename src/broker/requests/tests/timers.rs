@@ -5,6 +5,7 @@ use crate::broker::event::Event;
 use crate::broker::group::Members;
 use crate::broker::raft::table_record::system_message;
 use crate::broker::testing::{Bench, START, command};
+use crate::broker::timing::timers_told;
 use crate::config::Role;
 use crate::env::SystemDisk;
 use crate::protocol::body::timer::TimerCheckpoint;
@@ -45,7 +46,7 @@ fn act(slave: &mut Bench) -> usize {
 /// A Java master says that it has come so far; whether it would then go on where the slave is.
 fn is_believed(slave: &mut Bench, delivered: i64) -> bool {
     let java = TimerCheckpoint { last_read: START.plus(delivered), master_queue_offset: 2, ..Default::default() };
-    slave.machine.core.timers_told(&command(0, &[], java.encode()));
+    timers_told(&mut slave.machine.core.schedule, &command(0, &[], java.encode()));
     (0..3).for_each(|_| slave.pass(10_000));
     let answer = slave.ask(request::GET_TIMER_CHECK_POINT, &[], "").body.to_bytes();
     java.version <= TimerCheckpoint::decode(&answer).unwrap().0.version
