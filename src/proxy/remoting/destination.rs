@@ -112,6 +112,24 @@ mod tests {
     use super::*;
 
     #[test]
+    fn what_producers_and_consumers_ask_of_a_broker_is_forwarded() {
+        use crate::protocol::requests::{Needs, Port};
+        // Of tools, and of lite consumers, which only gRPC has.
+        let others = [request::RESUME_CHECK_HALF_MESSAGE, request::POP_LITE_MESSAGE, request::LITE_SUBSCRIPTION_CTL];
+        for code in 0..=300_000 {
+            let needs = Port::Broker.terms(code).map(|terms| terms.needs);
+            let refusal = || of(&Command { code, ..Command::default() }).err().map(|answer| answer.code);
+            let is_forwarded = || refusal() != Some(response::REQUEST_CODE_NOT_SUPPORTED);
+            match needs {
+                Some(Needs::Nothing) => {}
+                Some(Needs::Tables | Needs::Rewind | Needs::Source) => assert!(!is_forwarded(), "{code}"),
+                Some(_) => assert_eq!(is_forwarded(), !others.contains(&code), "{code}"),
+                None => assert_eq!(is_forwarded(), code == request::GET_ROUTEINFO_BY_TOPIC, "{code}"),
+            }
+        }
+    }
+
+    #[test]
     fn requests_about_pops_and_timers_go_to_the_broker_that_they_name() {
         use request::*;
         let changes = [CHANGE_MESSAGE_INVISIBLETIME, RECALL_MESSAGE];
