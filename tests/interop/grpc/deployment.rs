@@ -10,7 +10,7 @@ use mqcontainer::protocol::body::group::SubscriptionGroupConfig;
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::QueueOffset;
-use mqcontainer::protocol::json;
+use mqcontainer::protocol::{json, topic_name};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
@@ -157,6 +157,16 @@ impl Deployment {
         let (broker, topic) = (self.brokers[0].address(), format!("%DLQ%{group}"));
         let pull = || self.runtime.block_on(self.admin.pull(&broker, &topic, QueueOffset(0)));
         eventually("a dead letter", || pull().ok().filter(|bodies| !bodies.is_empty()))
+    }
+
+    /// Waits until the first broker has a timer with all these words in its body, and returns that.
+    pub fn timer_with(&self, words: &[&str]) -> String {
+        let (broker, mut next) = (self.brokers[0].address(), QueueOffset(0));
+        eventually("a timer", || {
+            let bodies = self.runtime.block_on(self.admin.pull(&broker, topic_name::WHEEL_TIMER, next)).ok()?;
+            next.0 += bodies.len() as i64;
+            bodies.into_iter().find(|body| words.iter().all(|word| body.contains(word)))
+        })
     }
 
     pub fn tell(&self, brokers: &[Broker], command: &Command) {

@@ -20,20 +20,39 @@ const PACE: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
 struct Progress {
-    /// Languages whose clients have not started yet.
+    /// Scenes whose clients have not started yet.
     starting: AtomicUsize,
     /// Languages that have sent enough for the kill.
     loaded: AtomicUsize,
     restarted: OnceLock<Instant>,
 }
 
+impl Progress {
+    /// Returns when the clients of all scenes have started.
+    fn has_started(&self) {
+        self.starting.fetch_sub(1, SeqCst);
+        eventually("the other scenes", || (self.starting.load(SeqCst) == 0).then_some(()));
+    }
+
+    fn wait_for_restart(&self) -> Instant {
+        *eventually("the restart", || self.restarted.get())
+    }
+}
+
+type Play = fn(&Scene, &Progress);
+
+const SCENES: [(&str, Play); 3] =
+    [("restart", nothing_is_lost), ("restart-check", a_producer_is_asked), ("restart-lite", a_subscriber_goes_on)];
+
 pub fn under_load(deployment: &Deployment, programs: &[Program]) {
-    let progress = &Progress { starting: programs.len().into(), ..Progress::default() };
+    let progress = &Progress { starting: (SCENES.len() * programs.len()).into(), ..Progress::default() };
     thread::scope(|scope| {
         for program in programs {
-            let scene = Scene::new(deployment, program, "restart");
-            let thread = thread::Builder::new().name(scene.name.clone());
-            thread.spawn_scoped(scope, move || scene.play(|scene| nothing_is_lost(scene, progress))).unwrap();
+            for (name, play) in SCENES {
+                let scene = Scene::new(deployment, program, name);
+                let thread = thread::Builder::new().name(scene.name.clone());
+                thread.spawn_scoped(scope, move || scene.play(|scene| play(scene, progress))).unwrap();
+            }
         }
         eventually("load of all languages", || (progress.loaded.load(SeqCst) == programs.len()).then_some(()));
         deployment.kill_and_start_proxy();
@@ -49,8 +68,7 @@ fn nothing_is_lost(scene: &Scene, progress: &Progress) {
     let (simple, holder) = (scene.consumer("simple", "simple", &[]), scene.consumer("simple", "holder", &[]));
     producer.send("held", &[]);
     let held = &holder.receive(1, FOR_LONG)[0];
-    progress.starting.fetch_sub(1, SeqCst);
-    eventually("the other languages", || (progress.starting.load(SeqCst) == 0).then_some(()));
+    progress.has_started();
     let (received, is_over) = (&Mutex::new(HashSet::new()), &AtomicBool::new(false));
     let mut answered = thread::scope(|scope| {
         scope.spawn(move || consume(&simple, received, is_over));
@@ -63,6 +81,34 @@ fn nothing_is_lost(scene: &Scene, progress: &Progress) {
     while let Some(push) = push.as_ref().filter(|_| !answered.is_empty()) {
         answered.remove(&push.heard(1)[0]["id"]);
     }
+}
+
+/// It sends nothing after the restart, by which the new Proxy could learn of it.
+fn a_producer_is_asked(scene: &Scene, progress: &Progress) {
+    // Checks come over the telemetry, which the other libraries open again after minutes or never (docs/proxy.md).
+    if !matches!(scene.program.language, Language::Java | Language::Node) {
+        return progress.has_started();
+    }
+    let (producer, consumer) = (scene.producer("TRANSACTION"), scene.consumer("simple", "simple", &[]));
+    progress.has_started();
+    // The kill may come first.
+    eventually("a send", || producer.attempt("send", &[("body", "commit when asked"), ("transaction", "open")]).ok());
+    let restarted = progress.wait_for_restart();
+    let receive = || consumer.attempt("receive", &[("invisible", "10")]).ok()?.messages.try_recv().ok();
+    assert_eq!(&eventually("the committed message", receive)["body"], "commit when asked");
+    println!("{} is committed {:.1?} after the restart", scene.name, restarted.elapsed());
+}
+
+fn a_subscriber_goes_on(scene: &Scene, progress: &Progress) {
+    if scene.program.language == Language::Rust {
+        return progress.has_started();
+    }
+    let (producer, consumer) = (scene.wide_producer("LITE"), scene.subscriber("lite-push", "mine"));
+    progress.has_started();
+    let restarted = progress.wait_for_restart();
+    eventually("a send", || producer.attempt("send", &[("body", "afterwards"), ("lite", "mine")]).ok());
+    assert_eq!(&consumer.heard(1)[0]["body"], "afterwards");
+    println!("{} goes on after {:.1?}", scene.name, restarted.elapsed());
 }
 
 /// Returns the ids of the sends that were answered.
