@@ -4,6 +4,7 @@
 //!     cargo bench --bench turn -- --before FILE     in turns with another build of this program
 //!     cargo bench --bench turn -- --java            and with a warm Java broker (needs java and mvn)
 //!
+//! A share is the median of those of the rounds, as the machine's speed changes between them.
 //! The time of the turns is that of `/metrics`. It is time on the clock, so it holds what the kernel gave to others meanwhile.
 
 #![allow(clippy::disallowed_methods, reason = "a bench starts processes and waits for them")]
@@ -121,23 +122,33 @@ fn main() {
     let mut sides = vec![("this build", deploy(Kind::OneContainer, PROGRAM.into()))];
     sides.extend(arguments.before.map(|program| ("before", deploy(Kind::OneContainer, program))));
     sides.extend(arguments.java.then(|| ("Java", deploy(Kind::JavaContainer, PROGRAM.into()))));
-    println!("{}\n\n| load | server | CPU, us | in the turn, us |\n|---|---|---|---|", Machine::now().line());
+    println!(
+        "{}\n\n| load | server | CPU, us | in the turn, us | this build's share |\n|---|---|---|---|---|",
+        Machine::now().line()
+    );
     for (name, load) in LOADS {
         let takes_part = sides.iter_mut().filter(|(_, broker)| name == QUIET || !broker.kind.is_java());
         let mut runs: Vec<_> = takes_part.map(|side| (side, (Vec::new(), Vec::new()))).collect();
         let mut bare = Vec::new();
-        for _ in 0..arguments.rounds {
+        for round in 0..arguments.rounds {
             bare.extend((name == QUIET).then(bare::quiet).or_else(|| (name == BATCH).then(bare::write)));
-            runs.iter_mut().for_each(|((_, broker), samples)| samples.extend([measure(broker, load)]));
+            // Whoever comes second finds the pages that the first has left to be written, so each is first in turn.
+            let count = runs.len();
+            for number in 0..count {
+                let ((_, broker), samples) = &mut runs[(number + round) % count];
+                samples.extend([measure(broker, load)]);
+            }
         }
+        let own: Vec<f64> = runs[0].1.0.clone();
         for ((side, _), (cpu, turns)) in runs {
+            let share = median(own.iter().zip(&cpu).map(|(own, other)| own / other).collect()).unwrap();
             let [cpu, turns] =
                 [cpu, turns.into_iter().flatten().collect()].map(|all| median(all).map_or("-".to_owned(), show));
-            println!("| {name} | {side} | {cpu} | {turns} |");
+            println!("| {name} | {side} | {cpu} | {turns} | {share:.2} |");
         }
         if let Some(cpu) = median(bare) {
             println!(
-                "| {name} | only its {} | {} | - |",
+                "| {name} | only its {} | {} | - | - |",
                 if name == BATCH { "write" } else { "system calls" },
                 show(cpu)
             );
