@@ -142,7 +142,7 @@ fn no_part_of_a_broker_names_another() {
 }
 
 /// A method of the core can reach every part. That is for the order of a turn, the answer gate, changes of role and the few requests that need
-/// most parts; anything else names those that it borrows.
+/// most parts; anything new is to name those that it borrows.
 #[test]
 fn few_functions_have_a_whole_broker() {
     const METHODS_MAX: usize = 110;

@@ -9,8 +9,8 @@
 //! ```
 //!
 //! What a broker knows is divided among parts. They own their tables, are tested alone and know nothing of each other; a function names those
-//! that it borrows, and all of them may look at the [`turn::Turn`]: time, settings, log, role. What needs most of them is a method of
-//! [`core::Core`]: the order of events, the answer gate, changes of role, sends and pulls.
+//! that it borrows, and all of them may look at the [`turn::Turn`]: time, settings, log, role. What needs most of them has the whole
+//! [`core::Core`]: the order of events, the answer gate, changes of role, sends, pulls, and the entries of POP, lite topics and transactions.
 //!
 //! ```text
 //! catalogue/    topics, groups and their changes          clients/     who is connected, locks of queues

@@ -25,7 +25,6 @@ mod raft;
 mod replication;
 mod turn;
 
-use crate::broker::snapshot::pairs;
 use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -66,6 +65,7 @@ use super::machine::{Input, Inputs, Machine};
 use super::raft::RaftStatus;
 use super::readers::Readers;
 use super::requests;
+use super::snapshot::pairs;
 use super::stages::Stages;
 use super::survey::Begun;
 use super::upstream::Upstream;

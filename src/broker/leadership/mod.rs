@@ -5,7 +5,8 @@
 //! is now:   `Turn::role` and `Turn::identity`, which nobody else writes
 //! ```
 //!
-//! Its methods stand with their subject: role/, raft/, controlled/, catch_up/, replicas.rs, queue_ends.rs.
+//! Its methods stand with their subject: most in role/, raft/, controlled/, catch_up/, replicas.rs and queue_ends.rs, and what it tells other brokers and tools in
+//! requests/ha.rs.
 //!
 //! Must not know: clients, topics, offsets, delay levels, who waits for an answer.
 

@@ -92,7 +92,7 @@ impl Core {
             hold_until,
             topic_sys_flag: config.topic_sys_flag,
             group_sys_flag: settings.group_sys_flag,
-            advice: self.leadership.advice(&self.turn, &settings),
+            advice: advice(&self.leadership, &self.turn, &settings),
         });
         if header.sys_flag & sys_flag::pull::COMMIT_OFFSET != 0 && header.commit_offset.0 >= 0 {
             self.consumption.offsets.commit(now, &pull.topic, &pull.group, pull.queue, header.commit_offset);
@@ -157,19 +157,6 @@ impl Core {
 }
 
 impl Leadership {
-    /// Java's container never sends a consumer to a slave; this one does, as Java's single broker.
-    fn advice(&self, turn: &Turn, settings: &SubscriptionGroupConfig) -> Advice {
-        let (recent, old) = match turn.config.requests.slave_read {
-            true => (settings.broker_id, settings.which_broker_when_consume_slowly),
-            false => (MASTER_ID, MASTER_ID),
-        };
-        let slave = turn.is_slave().then(|| SlaveAdvice {
-            master_is_there: self.master_is_there(turn),
-            corrects_offsets: turn.config.requests.slave_corrects_offsets,
-        });
-        Advice { recent, old, slave, lags: self.may_lag(turn) }
-    }
-
     /// Whether somebody in the DLedger group may have shown more than this member: everybody but a leader that is sure to be the only one, has
     /// committed something of its own term, and shows all that is committed. Its queues end later than here, and a consumer that is
     /// further must not be sent back.
@@ -182,6 +169,19 @@ impl Leadership {
         let is_open = self.log.epoch_log.epochs().newest().is_some_and(|epoch| committed > epoch.start);
         !(member.is_sure_to_lead() && is_open && turn.view.dispatched() >= committed)
     }
+}
+
+/// Java's container never sends a consumer to a slave; this one does, as Java's single broker.
+fn advice(leadership: &Leadership, turn: &Turn, settings: &SubscriptionGroupConfig) -> Advice {
+    let (recent, old) = match turn.config.requests.slave_read {
+        true => (settings.broker_id, settings.which_broker_when_consume_slowly),
+        false => (MASTER_ID, MASTER_ID),
+    };
+    let slave = turn.is_slave().then(|| SlaveAdvice {
+        master_is_there: leadership.master_is_there(turn),
+        corrects_offsets: turn.config.requests.slave_corrects_offsets,
+    });
+    Advice { recent, old, slave, lags: leadership.may_lag(turn) }
 }
 
 /// The master of this slave is back: whoever waits here is sent to it (Java: `notifyMasterOnline`).
@@ -479,7 +479,7 @@ mod tests {
     fn advice_follows_the_configuration() {
         let check = |lines: &str, expected: (i64, i64, bool)| {
             let core = Bench::with(lines).machine.core;
-            let advice = core.leadership.advice(&core.turn, &SubscriptionGroupConfig::default());
+            let advice = advice(&core.leadership, &core.turn, &SubscriptionGroupConfig::default());
             assert_eq!((advice.recent, advice.old, advice.slave.is_some()), expected);
         };
         check("", (0, 0, false));

@@ -117,9 +117,7 @@ impl Leadership {
         let others = self.part.members.iter().flat_map(|Members(members)| members);
         others.filter(|(id, _)| **id != turn.identity.id).map(|(_, address)| address.clone()).collect()
     }
-}
 
-impl Leadership {
     /// Whether it takes part.
     #[must_use]
     pub fn presence(&self) -> Presence {

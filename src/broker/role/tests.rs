@@ -252,12 +252,12 @@ fn a_slave_is_a_copy_when_its_disk_has_what_it_got() {
     delayed(&mut bench, "a");
     bench.event(Event::Original(Original::Ends(bench.machine.core.turn.view.log_range().1)));
     assert!(
-        bench.machine.core.leadership.copying(&bench.machine.core.turn,).is_some_and(|copying| copying.is_awaited())
+        bench.machine.core.leadership.copying(&bench.machine.core.turn).is_some_and(|copying| copying.is_awaited())
     );
     bench.jobs_run = true;
     bench.pass(0);
     assert!(
-        bench.machine.core.leadership.copying(&bench.machine.core.turn,).is_some_and(|copying| !copying.is_awaited())
+        bench.machine.core.leadership.copying(&bench.machine.core.turn).is_some_and(|copying| !copying.is_awaited())
     );
 }
 
@@ -294,7 +294,7 @@ fn a_master_fetches_what_only_its_slave_has() {
     let copy = message(&bench, "t", "KEYS\u{1}k\u{2}".to_owned());
     bench.copied(copy);
     assert_eq!(wants(&mut bench), leads);
-    assert!(bench.machine.core.leadership.lets_followers_in(&bench.machine.core.turn,));
+    assert!(bench.machine.core.leadership.lets_followers_in(&bench.machine.core.turn));
     // A greeting that was under way for long.
     let late = Epochs::new([Epoch { number: 3, start: PhysicalOffset(0) }]);
     bench.event(Event::Replication(Incoming::Adopt { epochs: late, term: None }));
