@@ -3,6 +3,7 @@
 //!
 //! No length on the wire changes. Decoded, the value is no longer than before, so HPACK's table keeps all that the client thinks it has.
 
+use super::head::Heads;
 use super::pings::{self, Ping};
 use super::sieve::{self, HEAD_BYTES, HEADERS, PADDED, PRIORITY, PRIORITY_BYTES};
 
@@ -51,15 +52,16 @@ impl Default for Mask {
 }
 
 impl Mask {
-    /// As [`Mask::apply`], and headers that nobody reads are taken out, as are the pings that somebody `holds`. Returns how many bytes are left.
-    pub fn sift(&mut self, bytes: &mut [u8], holds: &mut dyn FnMut(&Ping) -> bool) -> usize {
+    /// As [`Mask::apply`], and headers are taken out, those that are read into `heads`, as are the pings that somebody `holds`.
+    /// Returns how many bytes are left.
+    pub fn sift(&mut self, bytes: &mut [u8], heads: &mut Heads, holds: &mut dyn FnMut(&Ping) -> bool) -> usize {
         let (mut read, mut kept) = (0, 0);
         while let rest @ [_, ..] = &mut bytes[read..] {
             let piece = rest.len().min(if self.left > 0 { self.left } else { HEAD_BYTES - self.filled });
             let sifted = match rest.first_chunk().filter(|_| self.is_between_frames() && rest.starts_with(&pings::HEAD))
             {
                 Some(ping) if holds(ping) => Some((ping.len(), 0)),
-                _ if self.left == 0 && self.filled == 0 => sieve::sift(rest),
+                _ if self.left == 0 && self.filled == 0 => sieve::sift(rest, heads),
                 _ => None,
             };
             let (before, after) = sifted.unwrap_or((piece, piece));

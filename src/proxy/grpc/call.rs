@@ -2,10 +2,12 @@
 
 use std::fmt::Write;
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use h2::server::SendResponse;
 use h2::{RecvStream, SendStream};
 use http::header::CONTENT_TYPE;
@@ -13,9 +15,9 @@ use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use prost::Message;
 use tokio::time::timeout;
 
-use super::frames::{self, FrameError, Frames, framed};
+use super::frames::{FrameError, Frames, framed};
+use super::head::Head;
 use super::port::Peer;
-use super::sieve;
 use crate::protocol::codes::language;
 use crate::proxy::api::Code;
 use crate::proxy::budget::Charge;
@@ -42,7 +44,7 @@ pub(in crate::proxy) struct Call {
     pub responses: Responses,
 }
 
-/// What the head of a call says. Copied, or a stream would keep the buffer that it came in.
+/// What the head of a call says.
 pub(in crate::proxy) struct Caller {
     pub peer: Arc<Peer>,
     pub(super) began: Duration,
@@ -81,20 +83,23 @@ pub(in crate::proxy) enum Failure {
 }
 
 impl Call {
-    pub(super) fn new(peer: &Arc<Peer>, request: Request<RecvStream>, respond: SendResponse<Bytes>) -> Box<Call> {
-        let (head, stream) = request.into_parts();
-        // A look-up would check and hash the name, which takes longer.
-        let text = |wanted| {
-            let (_, value) = head.headers.iter().find(|(name, _)| name.as_str() == wanted)?;
-            str::from_utf8(value.as_bytes()).ok()
-        };
+    pub(super) fn new(
+        peer: &Arc<Peer>,
+        mut head: Head,
+        request: Request<RecvStream>,
+        respond: SendResponse<Bytes>,
+    ) -> Box<Call> {
+        for (name, value) in request.headers() {
+            head.see(name.as_ref(), value.as_bytes());
+        }
+        let stream = request.into_body();
         Box::new(Call {
             caller: Caller {
                 peer: Arc::clone(peer),
                 began: peer.shared.steady(),
-                timeout: text(sieve::TIMEOUT).and_then(frames::timeout),
-                id: text(sieve::CLIENT_ID).unwrap_or_default().trim().into(),
-                language: text(sieve::LANGUAGE).map_or(language::OTHER, language::number),
+                timeout: head.timeout,
+                id: head.id.unwrap_or_default(),
+                language: head.language.unwrap_or(language::OTHER),
             },
             requests: Requests { stream, frames: Frames::default(), received: 0, charge: peer.requests.charge() },
             responses: Responses { respond, stream: None, peer: Arc::clone(peer), has_ended: false },
@@ -144,13 +149,17 @@ impl Requests {
 
     /// The same, not decoded. It stays on the account until the call ends.
     pub(super) async fn only_frame(&mut self, limit: usize) -> Result<Bytes, Failure> {
-        let read = async {
+        let mut read = pin!(async {
             match (self.frame(limit).await?, self.frame(limit).await?) {
                 (Some(message), None) => Ok(message),
                 _ => Err(Failure::InvalidArgument("this method takes exactly one request".to_owned())),
             }
-        };
-        timeout(STALL_PATIENCE, read).await.unwrap_or(Err(Failure::Cancelled))
+        });
+        // Most have come with their heads, and need no timer.
+        match read.as_mut().now_or_never() {
+            Some(outcome) => outcome,
+            None => Box::pin(timeout(STALL_PATIENCE, read)).await.unwrap_or(Err(Failure::Cancelled)),
+        }
     }
 
     async fn frame(&mut self, limit: usize) -> Result<Option<Bytes>, Failure> {

@@ -13,6 +13,7 @@ use prost::Message;
 
 use super::call::{REQUEST_MAX, SMALL};
 use super::frames::{fields, framed};
+use super::head::Head;
 use super::port::Peer;
 use super::{Call, Failure, Responses, health, reflection};
 use crate::proxy::Error;
@@ -82,6 +83,7 @@ const METHODS: &[(&str, &str, Handler)] = &[
 /// Serves a call to its end. A panic ends no other.
 pub(super) fn serve(
     peer: &Arc<Peer>,
+    head: Head,
     request: Request<RecvStream>,
     respond: SendResponse<Bytes>,
 ) -> impl Future<Output = ()> + use<> {
@@ -89,7 +91,7 @@ pub(super) fn serve(
     let named = path.trim_start_matches('/').split_once('/');
     let found = METHODS.iter().find(|(service, method, _)| named == Some((service, method)));
     let found = found.ok_or_else(|| Failure::Unimplemented(format!("{path} is not served")));
-    let mut call = Call::new(peer, request, respond);
+    let mut call = Call::new(peer, head, request, respond);
     async move {
         let panicked = |_| Err(Failure::Unavailable("the call has panicked, see the log of the Proxy".to_owned()));
         let (method, outcome) = match found {

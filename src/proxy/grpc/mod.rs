@@ -3,7 +3,7 @@
 //! ```text
 //! port: accepts, a task for each connection --> methods: its calls, in that task --> service, health, reflection
 //! wakes: which stay within it                   call: head, messages, trailers      frames: bytes <-> messages, pure
-//! authority: a header that h2 would refuse      sieve: headers that nobody reads
+//! authority: a header that h2 would refuse      sieve: headers that need not pass h2  head: those that are read
 //! wire: few reads and writes                    pings: those that come too often
 //! ```
 //!
@@ -13,6 +13,7 @@
 pub mod authority;
 mod call;
 pub mod frames;
+pub mod head;
 mod health;
 mod methods;
 mod pings;

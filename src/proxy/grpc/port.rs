@@ -89,7 +89,7 @@ async fn serve(shared: Arc<Shared>, Arrival { stream, place }: Arrival) {
     let Some(mut connection) = Box::pin(handshake(&shared, wire.clone())).await else { return };
     shared.metrics.connections.fetch_add(1, Relaxed);
     let mut calls = Calls::new();
-    match wire.corked(coalesced(pin!(take_calls(&peer, &mut connection, &mut calls)))).await {
+    match wire.corked(coalesced(pin!(take_calls(&peer, &wire, &mut connection, &mut calls)))).await {
         Ok(Ok(())) => {}
         failure => tracing::debug!(remote = %peer.remote, ?failure, "gRPC connection failed"),
     }
@@ -119,7 +119,12 @@ async fn handshake(shared: &Shared, wire: Wire) -> Option<Box<Connection>> {
     }
 }
 
-async fn take_calls(peer: &Arc<Peer>, connection: &mut Connection, calls: &mut Calls) -> Result<(), h2::Error> {
+async fn take_calls(
+    peer: &Arc<Peer>,
+    wire: &Wire,
+    connection: &mut Connection,
+    calls: &mut Calls,
+) -> Result<(), h2::Error> {
     let options = &peer.shared.options;
     // A group of its own, so that connections do not meet at one lock whenever they wake.
     let tasks = peer.shared.env.tasks.child();
@@ -133,11 +138,12 @@ async fn take_calls(peer: &Arc<Peer>, connection: &mut Connection, calls: &mut C
             Some(()) = calls.next() => continue,
             accepted = connection.accept() => {
                 let Some((request, mut respond)) = accepted.transpose()? else { return Ok(()) };
+                let head = wire.head_of(respond.stream_id());
                 was_used = true;
                 // The work of a call goes on when its client has cancelled it, which HTTP/2 does not count.
                 match calls.len() / 2 < options.calls_per_connection as usize {
                     // The socket's budget bounds them. One that the runtime put off could stay with a thread that blocks (env/tasks/turns.rs).
-                    true => calls.push(Box::pin(unconstrained(methods::serve(peer, request, respond)))),
+                    true => calls.push(Box::pin(unconstrained(methods::serve(peer, head, request, respond)))),
                     false => respond.send_reset(h2::Reason::REFUSED_STREAM),
                 }
                 continue;

@@ -15,6 +15,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::authority::Mask;
+use super::head::{Head, Heads};
 use super::pings::Pings;
 use crate::env::Stream;
 use crate::proxy::locked;
@@ -36,6 +37,7 @@ pub(super) struct Wire(Arc<Mutex<Ends>>);
 struct Ends {
     stream: Stream,
     mask: Mask,
+    heads: Heads,
     pings: Pings,
     /// What `h2` had no room for.
     unread: Bytes,
@@ -48,8 +50,13 @@ struct Ends {
 
 impl Wire {
     pub(super) fn new(stream: Stream) -> Wire {
-        let (mask, pings, unread, unwritten) = Default::default();
-        Wire(Arc::new(Mutex::new(Ends { stream, mask, pings, unread, unwritten, is_corked: false, is_stalled: false })))
+        let (mask, heads, pings, unread, unwritten, is_corked, is_stalled) = Default::default();
+        Wire(Arc::new(Mutex::new(Ends { stream, mask, heads, pings, unread, unwritten, is_corked, is_stalled })))
+    }
+
+    /// The headers of a new stream that `h2` has not seen.
+    pub(super) fn head_of(&self, stream: h2::StreamId) -> Head {
+        locked(&self.0).heads.take(stream.as_u32())
     }
 
     /// Runs `future`, and sends what each poll of it has written in one piece.
@@ -98,7 +105,7 @@ impl Ends {
             let mut read = ReadBuf::new(burst);
             ready!(Pin::new(&mut self.stream).poll_read(context, &mut read))?;
             let read = read.filled_mut();
-            let kept = self.mask.sift(read, &mut |ping| self.pings.holds(ping));
+            let kept = self.mask.sift(read, &mut self.heads, &mut |ping| self.pings.holds(ping));
             if kept > 0 || read.is_empty() {
                 return Poll::Ready(Ok(kept));
             }

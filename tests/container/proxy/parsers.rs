@@ -1,7 +1,11 @@
 //! What the Proxy reads by itself, on generated input.
 
+use std::time::Duration;
+
+use mqcontainer::protocol::codes::language;
 use mqcontainer::proxy::grpc::authority::Mask;
 use mqcontainer::proxy::grpc::frames::{self, Frames};
+use mqcontainer::proxy::grpc::head::{Head, Heads};
 use mqcontainer::proxy::{Receipt, TransactionId};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -12,9 +16,10 @@ const FIELDS: &[(&[u8], bool)] = &[
     (b"\x3f\xe1\x1f", true),
     (b"\x04\x01/", true),
     (b"\x00\x05:path\x01/", true),
-    (b"\x00\x0ex-mq-client-id\x01c", true),
-    (b"\x10\x0cgrpc-timeout\x021S", true),
-    (b"\x00\x0dx-mq-language\x02GO", true),
+    // Those that are read, with a value that is no word, is in Huffman's code, or enters the table.
+    (b"\x00\x0ex-mq-client-id\x02c\n", true),
+    (b"\x10\x0cgrpc-timeout\x8211", true),
+    (b"\x40\x0dx-mq-language\x02GO", true),
     // One that enters the table, one with a name from there, and a name in Huffman's code.
     (b"\x40\x02te\x01t", true),
     (b"\x0f\x2f\x01c", true),
@@ -33,7 +38,7 @@ fn frame(kind: u8, flags: u8, payload: &[u8]) -> Vec<u8> {
 fn sifted<'b>(reads: impl IntoIterator<Item = &'b [u8]>) -> Vec<u8> {
     let mut mask = Mask::default();
     let reads = reads.into_iter().map(<[u8]>::to_vec).flat_map(|mut read| {
-        let kept = mask.sift(&mut read, &mut |_| false);
+        let kept = mask.sift(&mut read, &mut Heads::default(), &mut |_| false);
         assert_eq!(kept == 0, read.is_empty(), "nothing would be the end of the connection");
         read.into_iter().take(kept)
     });
@@ -58,12 +63,43 @@ fn a_ping_is_held_only_where_one_may_stand() {
     let ping = [&[0, 0, 8, 6, 0, 0, 0, 0, 0][..], &[7; 8]].concat();
     let check = |before: Vec<u8>, is_held: bool| {
         let mut read = [vec![1; 24], before, ping.clone()].concat();
-        assert_eq!(Mask::default().sift(&mut read, &mut |_| true), read.len() - if is_held { ping.len() } else { 0 });
+        let kept = Mask::default().sift(&mut read, &mut Heads::default(), &mut |_| true);
+        assert_eq!(kept, read.len() - if is_held { ping.len() } else { 0 });
     };
     check(frame(1, 4, b"\x83"), true);
     check(frame(0, 0, &ping), true);
     check(frame(1, 0, b"\x83"), false);
     check(frame(0, 0, &ping)[..9].to_vec(), false);
+}
+
+/// The headers of a call on this stream, whose client has the stream's number for its id.
+fn head_on(stream: u8) -> Vec<u8> {
+    let id = format!("\x00\x0ex-mq-client-id\x03{stream:03}");
+    let mut head =
+        frame(1, 4, &[b"\x83\x10\x0cgrpc-timeout\x021S", id.as_bytes(), b"\x00\x0dx-mq-language\x02GO"].concat());
+    head[8] = stream;
+    head
+}
+
+#[test]
+fn a_header_either_waits_for_its_own_stream_or_stays() {
+    let (mut mask, mut heads) = (Mask::default(), Heads::default());
+    mask.apply(&mut [1; 24]);
+    let mut is_read = |heads: &mut Heads, stream| {
+        let mut read = head_on(stream);
+        let kept = mask.sift(&mut read, heads, &mut |_| false);
+        assert!(kept == 10 || read == head_on(stream));
+        kept == 10
+    };
+    assert!(is_read(&mut heads, 1));
+    assert!(!is_read(&mut heads, 1), "trailers are no head");
+    assert_eq!((5..200).step_by(2).filter(|stream| is_read(&mut heads, *stream)).count(), 63, "no more wait");
+    assert_eq!(heads.take(3), Head::default());
+    let said = Head { timeout: Some(Duration::from_secs(1)), id: Some("007".into()), language: Some(language::GO) };
+    assert_eq!(heads.take(7), said);
+    assert_eq!(heads.take(5), Head::default(), "one that was refused is forgotten");
+    assert_eq!(heads.take(199), Head::default());
+    assert!(is_read(&mut heads, 201));
 }
 
 proptest! {
