@@ -60,3 +60,14 @@ pub fn load_average() -> f64 {
     let text = fs::read_to_string("/proc/loadavg").unwrap();
     text.split(' ').next().unwrap().parse().unwrap()
 }
+
+/// Runs `work`, and says how many percent of the processors' time the host of a virtual machine has kept from it meanwhile.
+pub fn with_steal<T>(work: impl FnOnce() -> T) -> (T, f64) {
+    let ticks = || {
+        let text = fs::read_to_string("/proc/stat").unwrap();
+        let fields: Vec<f64> = text.split_whitespace().skip(1).take(8).map(|field| field.parse().unwrap()).collect();
+        (fields[7], fields.iter().sum::<f64>())
+    };
+    let (before, result, after) = (ticks(), work(), ticks());
+    (result, 100.0 * (after.0 - before.0) / (after.1 - before.1).max(1.0))
+}

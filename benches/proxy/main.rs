@@ -6,7 +6,7 @@
 //! medians over the rounds -> docs/bench/proxy.md, docs/bench/proxy.json, the last section of docs/performance.md
 //! ```
 //!
-//!     cargo bench --bench proxy                  needs java and mvn; about 8 minutes
+//!     cargo bench --bench proxy                  needs java and mvn; about 10 minutes
 //!     cargo bench --bench proxy -- --quick       one short round into target/, to see whether it works
 //!     cargo bench --bench proxy -- --rounds 0    only idle clients, without Java
 //!
@@ -41,6 +41,10 @@ use server::{Kind, Server};
 /// Messages a second of the load whose latency is measured.
 const RATE: u32 = 1000;
 
+/// A host that keeps more percent of the processors' time than this decides the p99 of any server, so such a run is repeated.
+const STEAL_MAX: f64 = 0.2;
+const ATTEMPTS_MAX: usize = 5;
+
 /// What the Proxy costs
 #[derive(Parser)]
 struct Arguments {
@@ -73,14 +77,32 @@ struct Sample {
     kind: Kind,
     load_average: f64,
     send: Measured,
-    paced: Measured,
+    paced: Attempts,
     /// The same by a client of this bench.
-    light: Measured,
+    light: Attempts,
     receive: Measured,
     direct: Measured,
     /// Java's Proxy forwards no remoting in local mode.
     forwarded: Option<Measured>,
     memory_mib: f64,
+}
+
+/// Runs at a fixed rate, each with the percent of time that the host has kept.
+#[derive(Serialize)]
+struct Attempts(Vec<(Measured, f64)>);
+
+impl Attempts {
+    fn make(most: usize, mut run: impl FnMut() -> Measured) -> Attempts {
+        let mut all = vec![machine::with_steal(&mut run)];
+        while all.len() < most && all.iter().all(|(_, steal)| *steal > STEAL_MAX) {
+            all.push(machine::with_steal(&mut run));
+        }
+        Attempts(all)
+    }
+
+    fn quietest(&self) -> &(Measured, f64) {
+        self.0.iter().min_by(|(_, one), (_, other)| one.total_cmp(other)).unwrap()
+    }
 }
 
 const SEND: &str = "gRPC: CPU of a send";
@@ -96,10 +118,13 @@ const FIGURES: &[Figure<Sample, Option<f64>>] = &[
     (SEND, "us", |sample| sample.send.cpu_micros),
     (RECEIVE, "us", |sample| sample.receive.cpu_micros),
     ("gRPC: sends", "1/s", |sample| Some(sample.send.rate)),
-    ("gRPC: p50 at 1,000 sends/s", "ms", |sample| Some(sample.paced.p50_millis)),
-    (P99, "ms", |sample| Some(sample.paced.p99_millis)),
-    ("gRPC: p50 at 1,000 sends/s of a light client", "ms", |sample| Some(sample.light.p50_millis)),
-    (LIGHT_P99, "ms", |sample| Some(sample.light.p99_millis)),
+    ("gRPC: p50 at 1,000 sends/s", "ms", |sample| Some(sample.paced.quietest().0.p50_millis)),
+    (P99, "ms", |sample| Some(sample.paced.quietest().0.p99_millis)),
+    ("time that the host kept meanwhile", "%", |sample| Some(sample.paced.quietest().1)),
+    ("gRPC: that p99 in the first attempt", "ms", |sample| Some(sample.paced.0[0].0.p99_millis)),
+    ("time that the host kept in that one", "%", |sample| Some(sample.paced.0[0].1)),
+    ("gRPC: p50 at 1,000 sends/s of a light client", "ms", |sample| Some(sample.light.quietest().0.p50_millis)),
+    (LIGHT_P99, "ms", |sample| Some(sample.light.quietest().0.p99_millis)),
     (DIRECT, "us", |sample| sample.direct.cpu_micros),
     ("remoting through the Proxy: CPU of a send", "us", |sample| sample.forwarded.as_ref()?.cpu_micros),
     ("resident memory afterwards", "MiB", |sample| Some(sample.memory_mib)),
@@ -139,12 +164,12 @@ fn compare(arguments: &Arguments) -> Vec<Sample> {
         client.run(&java, "receive", &java.grpc, 6.0, 0);
         client.run(&java, "remoting", &java.namesrv, 1.0, 0);
     }
-    let mut turn = |server: &Server, seconds| Sample {
+    let mut turn = |server: &Server, seconds, attempts| Sample {
         kind: server.kind,
         load_average: machine::load_average(),
         send: client.run(server, "send", &server.grpc, seconds, 0),
-        paced: client.run(server, "send", &server.grpc, seconds, RATE),
-        light: light::send(server, seconds, RATE),
+        paced: Attempts::make(attempts, || client.run(server, "send", &server.grpc, seconds / 2.0, RATE)),
+        light: Attempts::make(attempts, || light::send(server, seconds / 2.0, RATE)),
         receive: client.run(server, "receive", &server.grpc, seconds, 0),
         direct: client.run(server, "remoting", &server.namesrv, seconds / 2.0, 0),
         forwarded: (server.kind == Kind::Ours)
@@ -152,15 +177,15 @@ fn compare(arguments: &Arguments) -> Vec<Sample> {
         memory_mib: server.memory_mib(),
     };
     // The clients connect.
-    turn(&ours, 1.0);
-    turn(&java, 1.0);
+    turn(&ours, 1.0, 1);
+    turn(&java, 1.0, 1);
     let turns = (0..arguments.rounds).flat_map(|_| [(&ours, &java), (&java, &ours)]);
     turns
         .map(|(server, other)| {
             other.paused(|| {
                 // What has come due while it was stopped is not counted.
-                turn(server, 0.5);
-                turn(server, arguments.seconds)
+                turn(server, 1.0, 1);
+                turn(server, arguments.seconds, ATTEMPTS_MAX)
             })
         })
         .collect()
@@ -191,7 +216,9 @@ const COMPARED: &str = "
 
 A Proxy and one broker in one process, ours and Java 5.5.0's in local mode, in turns while the other is stopped. The stock Java clients run on the same machine:
 16 threads that each wait for their answer, 1 KiB, plaintext, 32 messages a receive and one an ack. CPU is that of the whole server
-for one message; latency counts from when a send was due and includes the client's own time. The light client is the bench's own, on bare HTTP/2. Medians of the rounds.
+for one message; latency counts from when a send was due and includes the client's own time. The light client is the bench's own, on bare HTTP/2.
+A run at the fixed rate is made up to five times, until the host of the virtual machine keeps at most 0.2 % of its time (steal); the one in which it kept least counts.
+Medians of the rounds.
 
 ";
 
