@@ -19,7 +19,7 @@ use std::thread;
 use client::Program;
 use deployment::{Deployment, Layout};
 use language::Language;
-use scenarios::{SCENARIOS, Scene};
+use scenarios::{BEFORE_JAVA, SCENARIOS, Scene};
 
 #[test]
 fn with_the_proxy_beside_brokers() {
@@ -44,9 +44,10 @@ fn run(layout: Layout) {
     let Some(deployment) = &Deployment::start(layout) else { return };
     let start = |(language, command)| Program::start(language, command, deployment);
     let programs: Vec<Program> = commands.into_iter().map(start).collect();
+    let more = if layout == Layout::BeforeJava { BEFORE_JAVA } else { &[] };
     thread::scope(|scope| {
         for program in &programs {
-            for (name, languages, scenario) in SCENARIOS {
+            for (name, languages, scenario) in SCENARIOS.iter().chain(more) {
                 if languages.contains(&program.language) && is_chosen("INTEROP_SCENARIOS", name) {
                     let scene = Scene::new(deployment, program, name);
                     let thread = thread::Builder::new().name(scene.name.clone());

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use super::client::{Client, DEADLINE, FOR_LONG, Program};
 use super::deployment::{Deployment, Layout, eventually};
 use super::language::Language;
-use super::scenarios::Scene;
+use super::scenarios::{BUT_RUST, Scene};
 
 /// Sends of each language that are answered before the kill, at least, and as many after it.
 const SENDS: usize = 30;
@@ -41,18 +41,24 @@ impl Progress {
 
 type Play = fn(&Scene, &Progress);
 
-const SCENES: [(&str, Play); 3] =
-    [("restart", nothing_is_lost), ("restart-check", a_producer_is_asked), ("restart-lite", a_subscriber_goes_on)];
+const SCENES: [(&str, &[Language], Play); 3] = [
+    ("restart", &Language::ALL, nothing_is_lost),
+    // Checks come over the telemetry, which the other libraries open again after minutes or never (docs/proxy.md).
+    ("restart-check", &[Language::Java, Language::Node], a_producer_is_asked),
+    ("restart-lite", BUT_RUST, a_subscriber_goes_on),
+];
 
 pub fn under_load(deployment: &Deployment, programs: &[Program]) {
-    let progress = &Progress { starting: (SCENES.len() * programs.len()).into(), ..Progress::default() };
+    let scenes = programs.iter().flat_map(|program| {
+        let offered = SCENES.into_iter().filter(|(_, languages, _)| languages.contains(&program.language));
+        offered.map(move |(name, _, play)| (Scene::new(deployment, program, name), play))
+    });
+    let scenes: Vec<_> = scenes.collect();
+    let progress = &Progress { starting: scenes.len().into(), ..Progress::default() };
     thread::scope(|scope| {
-        for program in programs {
-            for (name, play) in SCENES {
-                let scene = Scene::new(deployment, program, name);
-                let thread = thread::Builder::new().name(scene.name.clone());
-                thread.spawn_scoped(scope, move || scene.play(|scene| play(scene, progress))).unwrap();
-            }
+        for (scene, play) in scenes {
+            let thread = thread::Builder::new().name(scene.name.clone());
+            thread.spawn_scoped(scope, move || scene.play(|scene| play(scene, progress))).unwrap();
         }
         eventually("load of all languages", || (progress.loaded.load(SeqCst) == programs.len()).then_some(()));
         deployment.kill_and_start_proxy();
@@ -85,10 +91,6 @@ fn nothing_is_lost(scene: &Scene, progress: &Progress) {
 
 /// It sends nothing after the restart, by which the new Proxy could learn of it.
 fn a_producer_is_asked(scene: &Scene, progress: &Progress) {
-    // Checks come over the telemetry, which the other libraries open again after minutes or never (docs/proxy.md).
-    if !matches!(scene.program.language, Language::Java | Language::Node) {
-        return progress.has_started();
-    }
     let (producer, consumer) = (scene.producer("TRANSACTION"), scene.consumer("simple", "simple", &[]));
     progress.has_started();
     // The kill may come first.
@@ -100,9 +102,6 @@ fn a_producer_is_asked(scene: &Scene, progress: &Progress) {
 }
 
 fn a_subscriber_goes_on(scene: &Scene, progress: &Progress) {
-    if scene.program.language == Language::Rust {
-        return progress.has_started();
-    }
     let (producer, consumer) = (scene.wide_producer("LITE"), scene.subscriber("lite-push", "mine"));
     progress.has_started();
     let restarted = progress.wait_for_restart();

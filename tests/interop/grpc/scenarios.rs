@@ -14,7 +14,7 @@ use super::language::Language::{self, Go, Java, Node, Python};
 const ALL: &[Language] = &Language::ALL;
 
 /// Rust's library has a producer without recall and a simple consumer that only acknowledges.
-const BUT_RUST: &[Language] = &[Java, Go, Python, Node];
+pub const BUT_RUST: &[Language] = &[Java, Go, Python, Node];
 
 type Scenario = fn(&Scene);
 
@@ -31,10 +31,12 @@ pub const SCENARIOS: &[(&str, &[Language], Scenario)] = &[
     ("change", BUT_RUST, change),
     ("retries", BUT_RUST, retries),
     ("ordered_retries", BUT_RUST, ordered_retries),
-    ("consume_timeout", &[Java], consume_timeout),
     ("lite_push", BUT_RUST, lite_push),
     ("lite_simple", &[Python], lite_simple),
 ];
+
+/// Those of a Proxy before Java's broker alone.
+pub const BEFORE_JAVA: &[(&str, &[Language], Scenario)] = &[("consume_timeout", &[Java], consume_timeout)];
 
 /// One scenario in one language; its topic and its group have its name.
 pub struct Scene<'a> {
@@ -257,8 +259,8 @@ fn ordered_retries(scene: &Scene) {
     }
     let mut heard = consumer.heard(5);
     let has_come_twice = heard[1..].iter().any(|message| message["body"] == *"first");
-    if has_come_twice && scene.deployment.layout == Layout::BeforeJava {
-        // Seen with Python's library, for a reason that is not known: both copies of the batch are consumed side by side.
+    if has_come_twice && (scene.program.language, scene.deployment.layout) == (Python, Layout::BeforeJava) {
+        // Seen once, for a reason that is not known: both copies of the batch are consumed side by side.
         return assert_eq!(scene.deployment.dead_letters(&scene.name)[0], "fail");
     }
     if scene.program.language == Go {
@@ -271,9 +273,6 @@ fn ordered_retries(scene: &Scene) {
 
 /// Java's broker would not know a receipt again after a renewal, so it is asked for the group's whole time at once.
 fn consume_timeout(scene: &Scene) {
-    if scene.deployment.layout != Layout::BeforeJava {
-        return;
-    }
     let producer = scene.producer("NORMAL");
     let consumer = scene.member("push", SubscriptionGroupConfig { consume_timeout_minute: 7, ..Default::default() });
     producer.send("m", &[]);
