@@ -107,14 +107,17 @@ impl Client {
     /// # Errors
     /// See [`CallError`].
     pub async fn call(&self, address: &str, command: Command, timeout: Duration) -> Result<Command, CallError> {
-        if let Some(connection) = self.connected(address) {
-            return connection.call(command, timeout).await;
-        }
-        let began = self.shared.clock.monotonic();
-        // Rare, and would make the future of every call large.
-        let connection = Box::pin(self.connect_within(address, timeout)).await?;
-        let left = timeout.saturating_sub(self.shared.clock.monotonic().saturating_sub(began));
-        connection.call(command, left).await
+        let (connection, left) = match self.connected(address) {
+            Some(connection) => (connection, timeout),
+            None => {
+                let began = self.shared.clock.monotonic();
+                // Rare, and would make the future of every call large.
+                let connection = Box::pin(self.connect_within(address, timeout)).await?;
+                (connection, timeout.saturating_sub(self.shared.clock.monotonic().saturating_sub(began)))
+            }
+        };
+        let answer = connection.begin_call(command, left)?;
+        answer.await
     }
 
     /// Sends a request that wants no answer; connects first if it must.

@@ -191,17 +191,29 @@ impl Connection {
     ///
     /// # Errors
     /// See [`CallError`]; every call ends, at the latest after `timeout`.
-    pub async fn call(&self, mut command: Command, timeout: Duration) -> Result<Command, CallError> {
+    pub async fn call(&self, command: Command, timeout: Duration) -> Result<Command, CallError> {
+        let answer = self.begin_call(command, timeout)?;
+        answer.await
+    }
+
+    /// The same, sent at once. What waits for the answer has no room for the request, which counts where thousands wait.
+    pub(crate) fn begin_call(
+        &self,
+        mut command: Command,
+        timeout: Duration,
+    ) -> Result<impl Future<Output = Result<Command, CallError>>, CallError> {
         command.flag = 0;
         stamp_request(&mut command);
         let (sender, receiver) = oneshot::channel();
-        let opaque = self.send_request(command, sender)?;
-        let _forget = ForgetCall { connection: self, opaque };
-        match tokio::time::timeout(timeout, receiver).await {
-            Ok(Ok(answer)) => answer,
-            Ok(Err(_)) => Err(CallError::Closed(CloseReason::Panicked)),
-            Err(_) => Err(CallError::Timeout { remote: self.remote(), timeout }),
-        }
+        let forget = ForgetCall { connection: self, opaque: self.send_request(command, sender)? };
+        Ok(async move {
+            let _forget = forget;
+            match tokio::time::timeout(timeout, receiver).await {
+                Ok(Ok(answer)) => answer,
+                Ok(Err(_)) => Err(CallError::Closed(CloseReason::Panicked)),
+                Err(_) => Err(CallError::Timeout { remote: self.remote(), timeout }),
+            }
+        })
     }
 
     /// Closes the connection; answers that are not written yet are lost.

@@ -144,13 +144,14 @@ impl<'a> Poll<'a> {
 
     async fn pop(&self) -> Result<Command, Error> {
         let link = self.session.link(self.caller.shared(), &self.master).await?;
-        let call = link.call(self.question()?, self.wait + POP_PATIENCE);
-        let answer = call.await.map_err(Error::from).and_then(success);
-        answer.map_err(|error| match error {
+        let explained = |error| match error {
             Error::Broker { code: response::PULL_NOT_FOUND | response::POLLING_TIMEOUT, .. } => nothing(),
             _ if self.session.has_ended() => nothing(),
             other => other,
-        })
+        };
+        let patience = self.wait + POP_PATIENCE;
+        let call = link.begin_call(self.question()?, patience).map_err(Error::from).map_err(explained)?;
+        call.await.map_err(Error::from).and_then(success).map_err(explained)
     }
 
     /// What our brokers take in the place of a push consumer's invisible time. Java's do not know the field, and the time in the
