@@ -1,0 +1,117 @@
+//! Requests of this end to its peer, with and without an answer.
+
+use std::time::Duration;
+
+use super::{Connection, Outbox, wake_to_write};
+use crate::env::mailbox::oneshot;
+use crate::protocol::codes::{language, version};
+use crate::protocol::command::{Command, FLAG_ONEWAY};
+use crate::protocol::frame;
+use crate::remoting::outgoing::Outgoing;
+use crate::remoting::weight::frame_length_max;
+use crate::remoting::{CallError, CloseReason, PushError};
+
+impl Connection {
+    /// Sends a request that wants no answer (Java: `invokeOneway`). Never blocks; the opaque and the oneway flag are set here.
+    ///
+    /// # Errors
+    /// When the connection is closed or its outbox has no room; the command is dropped then.
+    pub fn push(&self, mut command: Command) -> Result<(), PushError> {
+        command.flag = FLAG_ONEWAY;
+        stamp_request(&mut command);
+        let mut outbox = self.outbox();
+        self.check_room(&outbox, &command)?;
+        command.opaque = outbox.next_opaque();
+        self.enqueue(&mut outbox, Outgoing::Built(command), false);
+        wake_to_write(outbox);
+        Ok(())
+    }
+
+    /// Sends a request and waits for its answer (Java: `invokeSync`). The opaque is set here; dropping the future forgets the answer.
+    ///
+    /// # Errors
+    /// See [`CallError`]; every call ends, at the latest after `timeout`.
+    pub async fn call(&self, command: Command, timeout: Duration) -> Result<Command, CallError> {
+        let answer = self.begin_call(command, timeout)?;
+        answer.await
+    }
+
+    /// The same, sent at once. What waits for the answer has no room for the request, which counts where thousands wait.
+    pub(crate) fn begin_call(
+        &self,
+        mut command: Command,
+        timeout: Duration,
+    ) -> Result<impl Future<Output = Result<Command, CallError>>, CallError> {
+        command.flag = 0;
+        stamp_request(&mut command);
+        let (sender, receiver) = oneshot::channel();
+        let forget = ForgetCall { connection: self, opaque: self.send_request(command, sender)? };
+        Ok(async move {
+            let _forget = forget;
+            match tokio::time::timeout(timeout, receiver).await {
+                Ok(Ok(answer)) => answer,
+                Ok(Err(_)) => Err(CallError::Closed(CloseReason::Panicked)),
+                Err(_) => Err(CallError::Timeout { remote: self.remote(), timeout }),
+            }
+        })
+    }
+
+    fn send_request(
+        &self,
+        mut command: Command,
+        sender: oneshot::Sender<Result<Command, CallError>>,
+    ) -> Result<i32, CallError> {
+        let mut outbox = self.outbox();
+        self.check_room(&outbox, &command)?;
+        let limit = self.shared.transport.limits().calls_per_connection;
+        if outbox.calls.len() >= limit {
+            return Err(CallError::TooManyCalls { remote: self.remote(), limit });
+        }
+        let mut opaque = outbox.next_opaque();
+        while outbox.calls.contains_key(&opaque) {
+            opaque = outbox.next_opaque();
+        }
+        command.opaque = opaque;
+        outbox.calls.insert(opaque, sender);
+        self.enqueue(&mut outbox, Outgoing::Built(command), false);
+        wake_to_write(outbox);
+        Ok(opaque)
+    }
+
+    fn check_room(&self, outbox: &Outbox, command: &Command) -> Result<(), PushError> {
+        let limits = self.shared.transport.limits();
+        if outbox.closed {
+            return Err(PushError::Closed(outbox.closing.unwrap_or(CloseReason::Peer)));
+        }
+        if let Some(reason) = outbox.closing {
+            return Err(PushError::Closed(reason));
+        }
+        let length = frame_length_max(command);
+        if length > frame::MAX_FRAME {
+            return Err(PushError::TooLong { length });
+        }
+        if outbox.commands.len() >= limits.outbox_frames || outbox.unpaced >= limits.outbox_bytes {
+            return Err(PushError::Full { remote: self.remote(), frames: outbox.commands.len(), bytes: outbox.bytes });
+        }
+        Ok(())
+    }
+}
+
+/// Removes the waiter of a call whose future ends or is dropped.
+struct ForgetCall<'c> {
+    connection: &'c Connection,
+    opaque: i32,
+}
+
+impl Drop for ForgetCall<'_> {
+    fn drop(&mut self) {
+        self.connection.outbox().calls.remove(&self.opaque);
+    }
+}
+
+fn stamp_request(command: &mut Command) {
+    if command.version == 0 {
+        command.version = version::OURS;
+        command.language = language::RUST;
+    }
+}
