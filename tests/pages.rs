@@ -31,7 +31,7 @@ fn pages() -> Vec<Page> {
 fn files() -> Vec<String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut waiting: Vec<PathBuf> =
-        ["src", "build.rs", "link", "tests", "benches", "examples", "docs"].map(|name| root.join(name)).into();
+        ["src", "tests", "benches", "examples", "docs"].map(|name| root.join(name)).into();
     let mut files = Vec::new();
     while let Some(path) = waiting.pop() {
         if path.is_dir() {
