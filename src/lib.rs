@@ -68,9 +68,6 @@ pub mod env;
 pub mod observe;
 
 #[doc(hidden)]
-pub mod ordered;
-
-#[doc(hidden)]
 pub mod tools;
 
 pub use config::{Errors, Warning};

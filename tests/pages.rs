@@ -30,8 +30,7 @@ fn pages() -> Vec<Page> {
 /// All files of the package that pages speak of, with their paths from its root.
 fn files() -> Vec<String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let mut waiting: Vec<PathBuf> =
-        ["src", "tests", "benches", "examples", "docs"].map(|name| root.join(name)).into();
+    let mut waiting: Vec<PathBuf> = ["src", "tests", "benches", "examples", "docs"].map(|name| root.join(name)).into();
     let mut files = Vec::new();
     while let Some(path) = waiting.pop() {
         if path.is_dir() {

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::Broker;
-use crate::ordered::Sorting;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Millis, Moment, Now, PhysicalOffset};
@@ -541,7 +540,7 @@ impl Core {
         let (changed, consumers) = self.clients.consumers.expire(now);
         notify(&self.catalogue, &self.turn, &changed, actions);
         silent.extend(consumers);
-        silent.order();
+        silent.sort();
         silent.dedup();
         let reason = "no heartbeat for 120 s";
         actions.extend(silent.into_iter().map(|connection| Action::Disconnect { connection, reason }));

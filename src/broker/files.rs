@@ -16,7 +16,6 @@ use std::sync::Arc;
 
 use crate::config::StoreOptions;
 use crate::env::Disk;
-use crate::ordered::set_of;
 use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::ids::Millis;
 use crate::protocol::json::JsonError;
@@ -268,7 +267,7 @@ fn restore_groups(catalogue: &mut Catalogue, consumption: &Consumption, now: Mil
         group.map(Arc::from)
     });
     let positioned = consumption.offsets.iter().map(|(key, _)| Arc::clone(&key.group));
-    let names: BTreeSet<Arc<str>> = set_of(retried.chain(positioned));
+    let names: BTreeSet<Arc<str>> = retried.chain(positioned).collect();
     let missing = names.iter().filter(|name| catalogue.groups.get(name).is_none()).cloned().collect::<Vec<_>>();
     missing.iter().filter(|name| catalogue.groups.find_or_create(now, name, true).is_some()).count()
 }

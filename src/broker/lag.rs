@@ -1,9 +1,9 @@
 //! How far consumer groups are behind (Java: `ConsumerLagCalculator`), beside the owner task: it says how far they have come, the store's view
 //! what there is.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::ordered::OrderedMap;
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
 use crate::protocol::{lite, topic_name};
 use crate::store::{Patience, ReadError, View};
@@ -59,7 +59,7 @@ pub(super) struct Consumed {
     pub(super) committed: QueueOffsets,
     pub(super) handed_out: QueueOffsets,
     /// Of queues that it pops, where an offset does not say what is acknowledged.
-    pub(super) popped: OrderedMap<QueueId, InFlight>,
+    pub(super) popped: BTreeMap<QueueId, InFlight>,
     /// Where it is in queues of which it has committed nothing.
     pub(super) begin: Begin,
 }
@@ -127,8 +127,8 @@ impl Consumed {
 /// Which pairs of topic and group have series of their own. One that has a place keeps it for as long as it is there.
 #[derive(Debug, Default)]
 pub(super) struct Places {
-    taken: OrderedMap<TopicGroup, ()>,
-    seen: OrderedMap<TopicGroup, ()>,
+    taken: BTreeSet<TopicGroup>,
+    seen: BTreeSet<TopicGroup>,
 }
 
 /// The lags of one look at all groups.
@@ -136,13 +136,13 @@ pub(super) struct Lags<'a> {
     places: &'a mut Places,
     own: Vec<GroupLag>,
     /// Of the other topics of a group, and of the other groups.
-    others: OrderedMap<Arc<str>, GroupLag>,
+    others: BTreeMap<Arc<str>, GroupLag>,
 }
 
 impl<'a> Lags<'a> {
     pub(super) fn new(places: &'a mut Places) -> Lags<'a> {
         places.seen.clear();
-        Lags { places, own: Vec::new(), others: OrderedMap::new() }
+        Lags { places, own: Vec::new(), others: BTreeMap::new() }
     }
 
     /// Adds the lag of a pair. Places are for pairs with a lag first; `has_room` says that there are enough for all.
@@ -150,9 +150,9 @@ impl<'a> Lags<'a> {
         let pair = TopicGroup { topic: Arc::clone(&lag.topic), group: Arc::clone(&lag.group) };
         let Places { taken, seen } = &mut *self.places;
         let is_wanted = has_room || lag.lag_messages > 0;
-        if taken.contains_key(&pair) || is_wanted && taken.len() < PAIRS_SHOWN_MAX {
-            taken.insert(pair.clone(), ());
-            seen.insert(pair, ());
+        if taken.contains(&pair) || is_wanted && taken.len() < PAIRS_SHOWN_MAX {
+            taken.insert(pair.clone());
+            seen.insert(pair);
             self.own.push(lag);
             return;
         }

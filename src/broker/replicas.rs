@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::config::FlushDiskType;
-use crate::ordered::{CollectMap, OrderedMap};
 use crate::protocol::ha::Dialect;
 use crate::protocol::ids::{BrokerId, Millis, Moment, PhysicalOffset};
 use crate::raft;
@@ -31,9 +30,9 @@ use super::turn::Turn;
 #[derive(Debug, Default)]
 pub struct Replicas {
     /// What followers had whose links are gone.
-    pub left: OrderedMap<Replica, PhysicalOffset>,
+    pub left: BTreeMap<Replica, PhysicalOffset>,
     /// What their links carry.
-    pub traffic: OrderedMap<SessionId, Arc<Traffic>>,
+    pub traffic: BTreeMap<SessionId, Arc<Traffic>>,
     /// The leader this broker follows now.
     pub following: Option<String>,
     /// When the leader last sent something, and when the link was last made.
@@ -210,9 +209,9 @@ impl Leadership {
 
     /// Those that are to follow this log, and what each has of it: also who is away, for as long as this broker leads. `None` of who was not there
     /// since it began to lead.
-    fn followers(&self, turn: &Turn) -> OrderedMap<Replica, Option<PhysicalOffset>> {
+    fn followers(&self, turn: &Turn) -> BTreeMap<Replica, Option<PhysicalOffset>> {
         if turn.is_slave() {
-            return OrderedMap::new();
+            return BTreeMap::new();
         }
         let known: Vec<BrokerId> = match &self.log.member {
             Some(member) => {
@@ -221,7 +220,7 @@ impl Leadership {
             }
             None => self.part.slaves.ids().collect(),
         };
-        let mut followers: OrderedMap<_, _> = known.into_iter().map(|id| (Replica::Broker(id), None)).collect();
+        let mut followers: BTreeMap<_, _> = known.into_iter().map(|id| (Replica::Broker(id), None)).collect();
         followers.extend(self.replicas.left.iter().map(|(replica, end)| (*replica, Some(*end))));
         // One that makes its link anew has two for a moment, and counts with what it held at the most.
         for (_, session) in self.log.progress.sessions() {
@@ -240,7 +239,7 @@ impl Leadership {
             _ => replica.name(),
         };
         let lag = |(replica, held): (_, Option<PhysicalOffset>)| (name(replica), (end - held.unwrap_or(first)).max(0));
-        self.followers(turn).into_iter().map(lag).collect_map()
+        self.followers(turn).into_iter().map(lag).collect()
     }
 
     /// Followers that there should be: those of the configuration, or those that have followed when they are more.

@@ -10,7 +10,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use crate::config::Role;
-use crate::ordered::OrderedMap;
 use crate::protocol::body::heartbeat::{ConsumeType, MessageModel};
 use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::ids::{BrokerIdentity, Millis, Now, QueueId, QueueOffset};
@@ -505,7 +504,7 @@ fn is_system_group(group: &str) -> bool {
 }
 
 fn producers<'a>(groups: impl Iterator<Item = &'a Members>) -> Vec<ProducerConnections> {
-    let mut counts: OrderedMap<(u8, i32), usize> = OrderedMap::new();
+    let mut counts: BTreeMap<(u8, i32), usize> = BTreeMap::new();
     for members in groups {
         for (client, count) in by_client(members) {
             *counts.entry(client).or_default() += count;
@@ -516,8 +515,8 @@ fn producers<'a>(groups: impl Iterator<Item = &'a Members>) -> Vec<ProducerConne
 }
 
 /// Members by language and version.
-fn by_client(members: &Members) -> OrderedMap<(u8, i32), usize> {
-    let mut counts = OrderedMap::new();
+fn by_client(members: &Members) -> BTreeMap<(u8, i32), usize> {
+    let mut counts = BTreeMap::new();
     for member in members.values() {
         *counts.entry((member.language, member.version)).or_default() += 1;
     }

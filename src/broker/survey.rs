@@ -1,6 +1,7 @@
 //! A broker's figures for those who watch it: asked of its owner task piece by piece, and kept until there are newer ones, so that a broker
 //! that is held up holds up nobody who asks.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +9,6 @@ use tokio::sync::{Mutex, watch};
 
 use crate::env::mailbox::oneshot;
 use crate::env::{Env, TaskKind};
-use crate::ordered::{OrderedMap, Sorting};
 use crate::protocol::ids::Millis;
 use crate::store::{Patience, View};
 
@@ -123,14 +123,14 @@ pub(super) struct Seen<'a> {
     /// Whether every pair of topic and group may have series of its own.
     has_room: bool,
     /// Lite topics are too many for series of their own: their sums, by parent and group.
-    lite: OrderedMap<TopicGroup, GroupLag>,
+    lite: BTreeMap<TopicGroup, GroupLag>,
     cold: Vec<Consumed>,
 }
 
 impl<'a> Seen<'a> {
     pub(super) fn new(snapshot: Snapshot, pairs: usize, places: &'a mut Places) -> Seen<'a> {
         let has_room = pairs <= PAIRS_SHOWN_MAX;
-        Seen { snapshot, lags: Lags::new(places), has_room, lite: OrderedMap::new(), cold: Vec::new() }
+        Seen { snapshot, lags: Lags::new(places), has_room, lite: BTreeMap::new(), cold: Vec::new() }
     }
 
     pub(super) fn add(&mut self, piece: Piece, view: &View, patience: Patience) {
@@ -155,7 +155,7 @@ impl<'a> Seen<'a> {
 
     /// Everything, and whose ages are on the disk only.
     pub(super) fn finish(mut self) -> (Snapshot, Vec<Consumed>) {
-        self.snapshot.incoming.order_by(|one, other| (&one.topic, one.kind).cmp(&(&other.topic, other.kind)));
+        self.snapshot.incoming.sort_by(|one, other| (&one.topic, one.kind).cmp(&(&other.topic, other.kind)));
         self.lite.into_values().for_each(|sum| self.lags.add(sum, true));
         self.snapshot.lags = self.lags.finish();
         (self.snapshot, self.cold)

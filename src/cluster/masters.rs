@@ -9,13 +9,13 @@
 //! The first line that has an answer counts; `haMasterAddress` replaces the address for the log, whatever the answer. A master of this
 //! process that is still joining its group is offered to nobody, but whoever knows its address from itself finds its local link too.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use tokio::sync::watch;
 
 use crate::broker::Upstream;
 use crate::config;
-use crate::ordered::OrderedMap;
 use crate::protocol::ids::{BrokerId, BrokerIdentity};
 use crate::replication::link::local::LocalLink;
 
@@ -26,7 +26,7 @@ pub(crate) struct Masters {
 }
 
 /// By cluster and name.
-pub(crate) type Neighbours = OrderedMap<(String, String), Neighbour>;
+pub(crate) type Neighbours = BTreeMap<(String, String), Neighbour>;
 
 /// A master of this process.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,7 +50,7 @@ pub(crate) struct Other {
 
 impl Masters {
     pub(crate) fn new() -> Masters {
-        Masters { known: watch::Sender::new(OrderedMap::new()) }
+        Masters { known: watch::Sender::new(BTreeMap::new()) }
     }
 
     /// Signals whenever a master comes, begins to serve or ends.

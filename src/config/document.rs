@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use super::keys::{Default, Key, Section};
-use crate::ordered::{Sorting, set_of};
 
 const INTRODUCTION: &str = "\
 # Configuration
@@ -71,7 +70,7 @@ The other names of Java 5.5.0.
 #[must_use]
 pub fn document() -> String {
     let keys = Section::ALL.into_iter().flat_map(Section::keys);
-    let tables: BTreeSet<String> = set_of(keys.filter_map(|key| Some(format!("`{}`", key.name.split_once('.')?.0))));
+    let tables: BTreeSet<String> = keys.filter_map(|key| Some(format!("`{}`", key.name.split_once('.')?.0))).collect();
     let tables: Vec<String> = tables.into_iter().collect();
     let mut out = INTRODUCTION.replace("OWN_TABLES", &tables.join(", "));
     for section in Section::ALL {
@@ -148,7 +147,7 @@ fn code(text: &str) -> String {
 fn push_names(out: &mut String, section: Section) {
     const WIDTH: usize = 118;
     let mut names: Vec<&str> = section.known_to_java().collect();
-    names.order();
+    names.sort();
     names.dedup();
     let mut column = 0;
     for name in names {

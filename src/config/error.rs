@@ -4,8 +4,6 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::ordered::Sorting;
-
 /// Where a key, table or file stands.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
@@ -290,7 +288,7 @@ impl Errors {
     }
 
     fn put_in_order(&mut self) {
-        self.0.order_by(|a, b| a.place().cmp(&b.place()));
+        self.0.sort_by(|a, b| a.place().cmp(&b.place()));
         // A mistake in [defaults] is found once for each broker.
         self.0.dedup();
     }

@@ -1,5 +1,6 @@
 //! Where the file of a process names its brokers: which line makes it last that one was added or removed while the process ran.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -8,7 +9,6 @@ use super::outside::Outside;
 use super::raw::{Document, RawTable};
 use super::rules::normalize;
 use super::{BUILT_IN_NAME, Config};
-use crate::ordered::OrderedMap;
 use crate::protocol::ids::BrokerIdentity;
 
 /// Key of a Java container's file.
@@ -24,7 +24,7 @@ pub(super) struct Naming {
     paths: Option<Place>,
     /// It is a Java container's: properties, not tables.
     is_java: bool,
-    brokers: OrderedMap<BrokerIdentity, Named>,
+    brokers: BTreeMap<BrokerIdentity, Named>,
 }
 
 /// Where one broker is named.
@@ -44,7 +44,7 @@ impl Naming {
         let is_java = container.is_some_and(|table| table.entries.iter().any(|entry| entry.properties.is_some()));
         let paths = |table: &RawTable| table.entries.iter().rev().find(|entry| entry.key == PATHS).cloned();
         let paths = container.and_then(paths).map(|entry| entry.place);
-        Naming { file: Arc::clone(&start.file), paths, is_java, brokers: OrderedMap::new() }
+        Naming { file: Arc::clone(&start.file), paths, is_java, brokers: BTreeMap::new() }
     }
 
     pub(super) fn named(&mut self, broker: &BrokerIdentity, named: Named) {

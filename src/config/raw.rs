@@ -10,7 +10,6 @@ use toml::de::{DeString, DeTable, DeValue};
 use super::error::{Error, Errors, Place};
 use super::keys::nearest;
 use super::text::decode;
-use crate::ordered::Sorting;
 
 /// A value as it was written.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -193,7 +192,7 @@ impl Lines<'_> {
     fn table(&self, start: usize, table: &DeTable<'_>) -> RawTable {
         let mut entries = Vec::new();
         self.flatten("", table, &mut entries);
-        entries.order_by_key(|entry| entry.place.line);
+        entries.sort_by_key(|entry| entry.place.line);
         RawTable { place: self.place(start), entries }
     }
 

@@ -9,7 +9,6 @@ use std::time::Duration;
 use super::checked::DelayLevels;
 use super::error::Place;
 use super::keys::{Kind, Section};
-use crate::ordered::CollectMap;
 
 /// A value of the right kind and within its bounds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,7 +75,7 @@ pub struct Values {
 impl Values {
     /// All as text, as GET_BROKER_CONFIG shows them.
     pub fn effective(&self) -> BTreeMap<String, String> {
-        self.entries.iter().map(|(key, entry)| ((*key).to_owned(), entry.value.to_string())).collect_map()
+        self.entries.iter().map(|(key, entry)| ((*key).to_owned(), entry.value.to_string())).collect()
     }
 
     /// Where `key` stands, or else where the table begins.

@@ -1,5 +1,6 @@
 //! A broker's own figures as series, under the names a Java 5.5.0 broker exports.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::broker::Snapshot;
@@ -9,7 +10,6 @@ use crate::broker::snapshot::{
 use crate::broker::transactions::FINISH_MILLIS_BOUNDS;
 use crate::observe::catalogue::{self as series, Family};
 use crate::observe::exposition::{Buckets, Exposition, Owner, Source, count};
-use crate::ordered::OrderedMap;
 use crate::protocol::body::heartbeat::ConsumeType;
 use crate::protocol::codes::{language, version};
 use crate::store::timers::{BOUNDS_SECONDS, DELAY_BOUNDS_SECONDS};
@@ -189,7 +189,7 @@ fn add_clients(page: &mut Exposition, owner: &Owner, broker: &Snapshot) {
         return;
     }
     // Versions that this broker does not know have one name.
-    let mut producing: OrderedMap<_, usize> = OrderedMap::new();
+    let mut producing: BTreeMap<_, usize> = BTreeMap::new();
     for producers in &broker.producers {
         *producing.entry(client(producers.language, producers.version)).or_default() += producers.connections;
     }
@@ -201,7 +201,7 @@ fn add_clients(page: &mut Exposition, owner: &Owner, broker: &Snapshot) {
             count(connections as u64),
         );
     }
-    let mut consuming: OrderedMap<_, usize> = OrderedMap::new();
+    let mut consuming: BTreeMap<_, usize> = BTreeMap::new();
     for consumers in &broker.consumers {
         let client = client(consumers.language, consumers.version);
         let mode = match consumers.consume_type {

@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use crate::broker;
 use crate::config::{self, Config, Role};
 use crate::env::Disk;
-use crate::ordered::Sorting;
 use crate::protocol::topic_name;
 use crate::store::check_log;
 use crate::store::owner::{self, mark_in, may_open};
@@ -57,7 +56,7 @@ pub(super) fn check_new(disk: &dyn Disk, broker: &config::Broker, others: &[Path
         return Ok(());
     }
     let mut above: Vec<PathBuf> = others.iter().chain([&store.root]).map(|root| folder_above(root)).collect();
-    above.order();
+    above.sort();
     above.dedup();
     let candidates = above.iter().flat_map(|folder| folders_in(disk, folder));
     let is_used = |folder: &Path| others.iter().chain([&store.root]).any(|other| is_one(disk, folder, other));

@@ -9,6 +9,7 @@
 //! Invariants: a broker is in the table from before its first port is taken until after its lock is given back, so two
 //! brokers never meet on a port or a directory; the table is locked for look-ups only, never while something waits.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -16,7 +17,6 @@ use std::time::Duration;
 use crate::config::{self, Config};
 use crate::dispatch::Lane;
 use crate::env::Env;
-use crate::ordered::OrderedMap;
 use crate::protocol::ids::BrokerIdentity;
 
 use super::descriptors;
@@ -47,7 +47,7 @@ pub struct Supervisor {
 
 #[derive(Default)]
 struct Table {
-    members: OrderedMap<BrokerIdentity, Member>,
+    members: BTreeMap<BrokerIdentity, Member>,
     /// Nothing is added any more.
     stopping: bool,
 }

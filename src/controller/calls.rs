@@ -1,12 +1,12 @@
 //! A Controller's own connections: to other Controllers, and to brokers.
 
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::env::Stream;
 use crate::env::mailbox::Receiver;
-use crate::ordered::OrderedMap;
 use crate::protocol::codes::response;
 use crate::protocol::command::Command;
 use crate::remoting::{CallError, Client};
@@ -22,7 +22,7 @@ const REACHED_MAX: usize = 65_536;
 
 /// Brokers' addresses that have accepted a connection from here (true), or are being tried. One behind a port mapping may refuse all its life.
 #[derive(Clone, Default)]
-pub(super) struct Reached(Arc<Mutex<OrderedMap<String, bool>>>);
+pub(super) struct Reached(Arc<Mutex<BTreeMap<String, bool>>>);
 
 impl Reached {
     pub(super) fn has(&self, address: &str) -> bool {
@@ -49,7 +49,7 @@ impl Reached {
         })
     }
 
-    fn all(&self) -> MutexGuard<'_, OrderedMap<String, bool>> {
+    fn all(&self) -> MutexGuard<'_, BTreeMap<String, bool>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,9 +1,10 @@
 //! What Controllers agree on: the replicas of each broker name, its master and its SyncStateSet. Java: `ReplicasInfoManager`.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::error::Error;
-use crate::ordered::OrderedMap;
 use crate::protocol::body::controller::SyncStateSet;
 use crate::protocol::command::Command;
 use crate::protocol::headers::controller::MasterInfo;
@@ -20,7 +21,7 @@ const TEXT_BYTES_MAX: usize = 300;
 pub(super) const LEASE_MILLIS_MAX: i64 = 10_000;
 
 /// By broker name.
-pub(super) type Groups = OrderedMap<String, Group>;
+pub(super) type Groups = BTreeMap<String, Group>;
 
 /// The brokers of one name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -11,7 +11,6 @@ use serde::Deserialize;
 use super::groups::{Group, Groups, LEASE_MILLIS_MAX, Master, Replica};
 use super::snapshot::Snapshot;
 use crate::env::{Disk, OpenMode};
-use crate::ordered::Sorting;
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::json::from_java;
 use crate::protocol::raft::{LogEnd, Term};
@@ -44,7 +43,7 @@ struct Event {
 /// What the files in `data` come to.
 pub(super) fn replay(disk: &dyn Disk, data: &Path) -> io::Result<Snapshot> {
     let mut files = disk.list(data)?;
-    files.order_by(|one, other| one.name.cmp(&other.name));
+    files.sort_by(|one, other| one.name.cmp(&other.name));
     let (mut groups, mut last) = (Groups::new(), Mark { term: 0, index: -1 });
     let mut buffer = vec![0; ENTRY_BYTES_MAX];
     for listed in files {
@@ -98,7 +97,7 @@ fn apply(groups: &mut Groups, kind: u16, mut event: Event) {
             }
         }
         ALTER_SYNC_STATE_SET => {
-            event.new_sync_state_set.order();
+            event.new_sync_state_set.sort();
             group.set_in_sync(event.new_sync_state_set);
         }
         ELECT_MASTER => {

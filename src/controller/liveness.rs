@@ -1,10 +1,11 @@
 //! What one Controller has heard of the replicas. None of it is in the log.
 
+use std::collections::BTreeMap;
+
 use super::error::Error;
 use super::groups::{Groups, REPLICAS_MAX, kept};
 use super::machine::ProbeId;
 use super::status::Elections;
-use crate::ordered::OrderedMap;
 use crate::protocol::command::Command;
 use crate::protocol::headers::lease::ReplicaReport;
 use crate::protocol::headers::namesrv::BrokerHeartbeatRequest;
@@ -61,7 +62,7 @@ impl Heartbeat {
 #[derive(Debug, Default)]
 pub(super) struct Watch {
     /// By id.
-    pub(super) heard: OrderedMap<i64, Heartbeat>,
+    pub(super) heard: BTreeMap<i64, Heartbeat>,
     pub(super) elections: Elections,
     pub(super) tenure: Tenure,
 }
@@ -95,7 +96,7 @@ impl Watch {
 /// Of all names.
 #[derive(Debug, Default)]
 pub(super) struct Liveness {
-    pub(super) watches: OrderedMap<String, Watch>,
+    pub(super) watches: BTreeMap<String, Watch>,
 }
 
 impl Liveness {

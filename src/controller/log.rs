@@ -6,13 +6,14 @@
 //! Leases outlive leaders. Each is counted from the last heartbeat that a majority answered, and every vote says when its voter last heard a leader. A new
 //! leader has the vote of one of that majority, so it knows a moment after which no earlier lease began.
 
+use std::collections::BTreeMap;
+
 use super::error::{Error, OpenError};
 use super::groups::Groups;
 use super::peer::{Payload, PeerMessage};
 use super::snapshot::Snapshot;
 use super::status::Appends;
 use crate::config;
-use crate::ordered::OrderedMap;
 use crate::protocol::ha::Epoch;
 use crate::protocol::ids::{Moment, PhysicalOffset};
 use crate::protocol::raft::{LogEnd, MemberId, Membership, Message, Term};
@@ -50,7 +51,7 @@ pub(super) struct Log {
     hard: HardState,
     writing: Option<(HardState, LogEnd)>,
     saved: (HardState, LogEnd),
-    followers: OrderedMap<MemberId, Follower>,
+    followers: BTreeMap<MemberId, Follower>,
     /// Own entries that are not committed, with their times.
     uncommitted: Vec<(PhysicalOffset, Moment)>,
     /// When this one last heard a leader or was one; it may have just before it started.
@@ -96,7 +97,7 @@ impl Log {
             newest,
             hard,
             writing: None,
-            followers: OrderedMap::new(),
+            followers: BTreeMap::new(),
             uncommitted: Vec::new(),
             heard_leader: now,
             others_heard_leader: now,

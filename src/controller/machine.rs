@@ -1,5 +1,7 @@
 //! A whole Controller without sockets, disk or clock, and the order of its turn.
 
+use std::collections::BTreeMap;
+
 use super::election::Circumstances;
 use super::error::{Error, OpenError};
 use super::groups::Group;
@@ -9,7 +11,6 @@ use super::peer::PeerMessage;
 use super::requests::Leader;
 use super::status::{GroupStatus, Status};
 use crate::config;
-use crate::ordered::OrderedMap;
 use crate::protocol::codes::{own, request};
 use crate::protocol::command::Command;
 use crate::protocol::headers::controller::{ControllerMetadata, ReplicaInfoRequest};
@@ -109,7 +110,7 @@ pub struct Machine<R> {
     config: config::Controller,
     log: Log,
     liveness: Liveness,
-    peers: OrderedMap<MemberId, Contact>,
+    peers: BTreeMap<MemberId, Contact>,
     /// The term in which it leads, and its first entry.
     leads: Option<(Term, PhysicalOffset)>,
     /// For the leader: those of this turn, and elections that wait for a hand-over.
@@ -140,7 +141,7 @@ impl<R> Machine<R> {
             log: Log::open(&config, file, now, seed)?,
             config,
             liveness: Liveness::default(),
-            peers: OrderedMap::new(),
+            peers: BTreeMap::new(),
             leads: None,
             requests: Vec::new(),
             touched: Vec::new(),
@@ -244,7 +245,7 @@ impl<R> Machine<R> {
             }
             Input::Refused { probe } => {
                 self.touched.extend(self.liveness.change(Contact::Probed(probe), Contact::Ended));
-                for (member, _) in self.peers.extract(|_, contact| *contact == Contact::Probed(probe)) {
+                for (member, _) in self.peers.extract_if(.., |_, contact| *contact == Contact::Probed(probe)) {
                     self.log.tell(Event::Gone { member });
                 }
             }

@@ -4,7 +4,6 @@ use super::election::{Circumstances, Election};
 use super::error::Error;
 use super::groups::{Group, Groups, REPLICAS_MAX, Replica, kept};
 use super::liveness::Liveness;
-use crate::ordered::Sorting;
 use crate::protocol::body::controller::{
     BrokerReplicasInfo, ElectMasterBody, ReplicaIdentity, ReplicasInfo, SyncStateSet,
 };
@@ -128,7 +127,7 @@ impl Leader<'_> {
         let election = self.election(request.broker_name);
         let Election { group, watch, at } = election.map_err(|_| Error::NotAltered("no such broker is known"))?;
         let (master, mut ids) = (request.master_id.0, set.sync_state_set);
-        ids.order();
+        ids.sort();
         ids.dedup();
         if ids == group.in_sync && !fences {
             return Err(Error::NotAltered("it is that already"));

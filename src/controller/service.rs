@@ -1,5 +1,6 @@
 //! The shell: one task gives the machine its turns and carries out what it says.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
@@ -16,7 +17,6 @@ use super::status::Status;
 use crate::config;
 use crate::env::mailbox::{self, Receiver, Sender};
 use crate::env::{Disk, Env, LockGuard, Share, TaskKind};
-use crate::ordered::OrderedMap;
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::headers::namesrv::BrokerHeartbeatRequest;
@@ -65,7 +65,7 @@ pub async fn start(config: &config::Controller, env: &Env, transport: &Arc<Trans
         handle: handle.clone(),
         owner: Arc::clone(&owner),
         client,
-        peers: OrderedMap::new(),
+        peers: BTreeMap::new(),
         reached: Reached::default(),
         share,
         file: config.file(),
@@ -130,7 +130,7 @@ struct Shell {
     owner: Arc<str>,
     client: Client,
     /// By address.
-    peers: OrderedMap<String, Sender<Command>>,
+    peers: BTreeMap<String, Sender<Command>>,
     reached: Reached,
     share: Share,
     file: PathBuf,

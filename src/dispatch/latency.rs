@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
-use crate::ordered::OrderedMap;
 use crate::protocol::codes::{self, response};
 use crate::protocol::requests::{Needs, Port};
 use crate::remoting::Left;
@@ -128,7 +127,7 @@ impl Latency {
 /// lock once.
 #[derive(Debug, Default)]
 pub struct Latencies {
-    cells: RwLock<OrderedMap<Rpc, Arc<Latency>>>,
+    cells: RwLock<BTreeMap<Rpc, Arc<Latency>>>,
 }
 
 impl Latencies {

@@ -14,12 +14,12 @@
 //! Invariants: a port has one owner; a failed open leaves nothing behind; what is counted in is counted out.
 //! Must not know: how brokers work, what is in a request besides its code.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::env::Tasks;
-use crate::ordered::OrderedMap;
 use crate::protocol::codes::response;
 use crate::protocol::command::Command;
 use crate::remoting::{self, Counters, Greeter, Service, Transport};
@@ -93,7 +93,7 @@ pub struct Dispatch {
 
 struct Shared {
     transport: Arc<Transport>,
-    ports: Mutex<OrderedMap<SocketAddr, PortStatus>>,
+    ports: Mutex<BTreeMap<SocketAddr, PortStatus>>,
 }
 
 /// One open port.

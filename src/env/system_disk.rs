@@ -13,7 +13,6 @@ use std::time::UNIX_EPOCH;
 use rustix::fs::{Advice, FallocateFlags, FlockOperation};
 
 use super::disk::{DeviceId, Disk, DiskSpace, Entry, File, LockGuard, OpenMode, Volume};
-use crate::ordered::Sorting;
 
 /// In the root of an ext file system, which may be any folder of a store. It is no topic, and only root may read or move it.
 const LOST_FOUND: &str = "lost+found";
@@ -139,7 +138,7 @@ impl Disk for SystemDisk {
                 modified_millis: i64::try_from(modified.as_millis()).unwrap_or(i64::MAX),
             });
         }
-        entries.order_by(|a, b| a.name.cmp(&b.name));
+        entries.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(entries)
     }
 

@@ -12,7 +12,6 @@ use super::settings::Settings;
 use super::table::{
     self, KvConfig, Limits, MinBrokerChanged, ORDER_TOPICS, Registration, Removed, Table, WritePermission,
 };
-use crate::ordered::CollectMap;
 use crate::protocol::body::route::{BrokerMemberGroup, BrokerMemberGroupBody, ClusterInfo};
 use crate::protocol::body::stats::KvTable;
 use crate::protocol::body::topic::TopicList;
@@ -196,8 +195,7 @@ impl Core {
                 Ok(Answer::default())
             }
             BrokerRequest::Members { cluster, name } => {
-                let broker_addrs =
-                    self.table.members(&name).into_iter().map(|(id, address)| (id.0, address)).collect_map();
+                let broker_addrs = self.table.members(&name).into_iter().map(|(id, address)| (id.0, address)).collect();
                 let broker_member_group = BrokerMemberGroup { cluster, broker_name: name, broker_addrs };
                 Ok(Answer::json(&BrokerMemberGroupBody { broker_member_group }))
             }

@@ -1,5 +1,6 @@
 //! Which brokers have a topic, as the NameServers say, and which queue a message goes to.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -9,7 +10,6 @@ use super::brokers::{ANSWER_PATIENCE, SHORT_PATIENCE, body_of, command};
 use super::cache::Cache;
 use crate::cluster::registration::Registrar;
 use crate::env::Clock;
-use crate::ordered::{OrderedMap, Sorting};
 use crate::protocol::body::route::{BrokerData, ClusterInfo, TopicRouteData};
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
@@ -41,7 +41,7 @@ pub(super) struct Routes {
 }
 
 /// By broker name, each with its cluster.
-type Masters = OrderedMap<Arc<str>, (String, Master)>;
+type Masters = BTreeMap<Arc<str>, (String, Master)>;
 
 /// Where a topic is.
 pub(super) struct Route {
@@ -197,7 +197,7 @@ impl Route {
             })
         });
         let mut shares: Vec<Share> = shares.collect();
-        shares.order_by(|one, other| one.master.name.cmp(&other.master.name));
+        shares.sort_by(|one, other| one.master.name.cmp(&other.master.name));
         Route { data, shares, turn: AtomicUsize::new(turn) }
     }
 

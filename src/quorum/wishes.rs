@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use crate::config::Dledger;
-use crate::ordered::set_of;
 use crate::protocol::ids::{Moment, PhysicalOffset};
 use crate::protocol::raft::{MemberId, Membership};
 use crate::raft::{Event, MemberChange, Progress, Raft};
@@ -14,7 +13,7 @@ use crate::raft::{Event, MemberChange, Progress, Raft};
 /// What to tell the operator.
 pub(super) fn voters_step(membership: &Membership, config: &Dledger) -> Result<Option<MemberChange>, String> {
     // Only the leader asks, and it votes: its own file may still have it as the learner that it began as.
-    let wanted: BTreeSet<MemberId> = set_of(config.voters().chain([config.me]).map(MemberId));
+    let wanted: BTreeSet<MemberId> = config.voters().chain([config.me]).map(MemberId).collect();
     let added: Vec<MemberId> = wanted.difference(&membership.voters).copied().collect();
     let removed: Vec<MemberId> = membership.voters.difference(&wanted).copied().collect();
     match (&added[..], &removed[..]) {
@@ -34,7 +33,7 @@ pub(super) fn voters_step(membership: &Membership, config: &Dledger) -> Result<O
 
 /// One step towards the learners of the configuration: they neither vote nor count, so the leader takes it by itself.
 pub(super) fn learners_step(membership: &Membership, config: &Dledger) -> Option<MemberChange> {
-    let wanted: BTreeSet<MemberId> = set_of(config.learners.iter().copied().map(MemberId));
+    let wanted: BTreeSet<MemberId> = config.learners.iter().copied().map(MemberId).collect();
     let added = wanted.difference(&membership.learners).find(|member| !membership.voters.contains(member));
     let removed = membership.learners.difference(&wanted).next();
     added.map(|member| MemberChange::AddLearner(*member)).or(removed.map(|member| MemberChange::RemoveLearner(*member)))

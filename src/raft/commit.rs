@@ -1,7 +1,8 @@
 //! What is committed.
 
+use std::collections::BTreeMap;
+
 use super::{LogEnd, MemberId, Membership, Raft};
-use crate::ordered::OrderedMap;
 use crate::protocol::ids::PhysicalOffset;
 
 /// What a majority of the voters holds, the leader's own durable end counted as one of them. Learners and strangers do not count.
@@ -9,7 +10,7 @@ pub(super) fn held_by_majority(
     membership: &Membership,
     me: MemberId,
     durable: PhysicalOffset,
-    matched: &OrderedMap<MemberId, PhysicalOffset>,
+    matched: &BTreeMap<MemberId, PhysicalOffset>,
 ) -> PhysicalOffset {
     let end = |member| if member == me { durable } else { matched.get(&member).copied().unwrap_or_default() };
     membership.reached(end).unwrap_or_default()

@@ -1,12 +1,11 @@
 //! A leader and its followers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::commit::{advance, held_by_majority};
 use super::core::State;
 use super::transfer::Transfer;
 use super::{LogEnd, MEMBERS_MAX, MemberId, MembershipId, Message, Raft, Term};
-use crate::ordered::OrderedMap;
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
 /// What a leader knows of another member.
@@ -39,7 +38,7 @@ pub(super) struct Leading {
     pub(super) opened: Option<Opened>,
     /// The end of the own log that is safe, as told in this term.
     pub(super) durable: PhysicalOffset,
-    pub(super) progress: OrderedMap<MemberId, Progress>,
+    pub(super) progress: BTreeMap<MemberId, Progress>,
     /// Removed, but not known to know it.
     pub(super) leaving: BTreeSet<MemberId>,
     pub(super) heartbeat_at: Moment,
@@ -62,7 +61,7 @@ impl Raft {
             voters_since: now,
             opened: None,
             durable: PhysicalOffset(0),
-            progress: OrderedMap::new(),
+            progress: BTreeMap::new(),
             leaving: BTreeSet::new(),
             heartbeat_at: now,
             transfer: None,

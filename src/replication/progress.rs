@@ -14,9 +14,9 @@
 //! A replica of ours says its broker id. A Java slave says nothing: all that can be told apart is the host it comes from, so the Java
 //! slaves of one host count as one replica: that of its newest link.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-use crate::ordered::OrderedMap;
 use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset};
 use crate::protocol::raft::Term;
 
@@ -78,7 +78,7 @@ impl Session {
 /// All links of a leader.
 #[derive(Clone, Debug, Default)]
 pub struct Progress {
-    sessions: OrderedMap<SessionId, Session>,
+    sessions: BTreeMap<SessionId, Session>,
 }
 
 impl Progress {
@@ -114,7 +114,7 @@ impl Progress {
     /// What each replica holds, the one that holds most first.
     #[must_use]
     pub fn replicas(&self) -> Vec<PhysicalOffset> {
-        let mut replicas: OrderedMap<Replica, PhysicalOffset> = OrderedMap::new();
+        let mut replicas: BTreeMap<Replica, PhysicalOffset> = BTreeMap::new();
         for session in self.sessions.values() {
             let held = replicas.entry(session.replica).or_insert(session.acknowledged);
             *held = match session.replica {

@@ -15,7 +15,6 @@ use super::open_files::{FileId, OpenFiles};
 use super::tail::Slabs;
 use super::told::Told;
 use crate::env::{Disk, OpenMode};
-use crate::ordered::Sorting;
 use crate::protocol::ids::{PhysicalOffset, QueueId};
 use crate::protocol::lite;
 
@@ -116,7 +115,7 @@ impl Queues {
     pub(super) fn topics(&self) -> Vec<Arc<str>> {
         let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
         let mut topics: Vec<_> = table.keys().cloned().collect();
-        topics.order();
+        topics.sort();
         topics
     }
 
@@ -167,7 +166,7 @@ impl Queues {
             |name: &&Arc<str>| lite::split(name).is_some_and(|(of, _)| parent.is_none_or(|parent| parent == of));
         let mut names: Vec<_> =
             self.table.read().unwrap_or_else(PoisonError::into_inner).keys().filter(is_meant).cloned().collect();
-        names.order();
+        names.sort();
         names
     }
 
@@ -260,7 +259,7 @@ impl Queues {
     pub(super) fn all(&self) -> Vec<Arc<Queue>> {
         let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
         let mut topics: Vec<_> = table.iter().collect();
-        topics.order_by(|a, b| a.0.cmp(b.0));
+        topics.sort_by(|a, b| a.0.cmp(b.0));
         topics.into_iter().flat_map(|(_, queues)| queues.iter().cloned()).collect()
     }
 

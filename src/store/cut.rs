@@ -30,7 +30,6 @@ use super::timers;
 use super::view::store_time_of;
 use super::walk::walk;
 use crate::env::Disk;
-use crate::ordered::Sorting;
 use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::protocol::record::BodyCrc;
 
@@ -239,7 +238,7 @@ fn erase_behind(shared: &Shared, disk: &dyn Disk, end: PhysicalOffset) -> Result
     let entries = disk.list(dir).map_err(Error::io("list", dir))?;
     let mut later: Vec<i64> = entries.iter().filter_map(|entry| layout::parse_offset_name(&entry.name)).collect();
     later.retain(|file| *file >= base);
-    later.order();
+    later.sort();
     if later.first() == Some(&base) {
         let path = log.path_of(base);
         let file = log.open(base)?;

@@ -16,7 +16,6 @@ use hashbrown::HashMap;
 use super::error::Error;
 use super::layout;
 use crate::env::Disk;
-use crate::ordered::Sorting;
 use crate::protocol::ids::{Millis, PhysicalOffset};
 
 /// Topics on the list; each costs some sixty bytes of a file that is written whole. Of more, the oldest are forgotten: the log has them
@@ -114,7 +113,7 @@ impl Deletions {
 impl State {
     fn to_text(&self) -> String {
         let mut topics: Vec<_> = self.topics.iter().collect();
-        topics.order_by_key(|(topic, _)| *topic);
+        topics.sort_by_key(|(topic, _)| *topic);
         topics.iter().fold(String::new(), |mut text, (topic, Deleted { end, time })| {
             let _infallible = writeln!(text, "{end} {time} {topic}");
             text

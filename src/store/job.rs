@@ -20,7 +20,6 @@ use super::retention::{self, Disks, SegmentAge};
 use super::shared::Shared;
 use super::timers::{Step, Stepped};
 use crate::env::{DeviceId, Disk, File, LockGuard};
-use crate::ordered::Sorting;
 use crate::protocol::ids::{Millis, PhysicalOffset};
 
 use super::append::Chunk;
@@ -296,9 +295,9 @@ impl Settle {
         }
         self.queue_files.retain(|written| written.queue.uses_file(written.file.unit));
         // Of two entries for one file the one that knows it to be new comes first.
-        self.queue_files.order_by_key(|written| (id(written), !written.file.is_new));
+        self.queue_files.sort_by_key(|written| (id(written), !written.file.is_new));
         self.queue_files.dedup_by_key(|written| id(written));
-        self.index_files.order();
+        self.index_files.sort();
         self.index_files.dedup();
         if self.queue_files.len() > FILES_SYNCED_ONE_BY_ONE {
             let root = &shared.options.store.root;
@@ -329,7 +328,7 @@ impl Settle {
         if !self.index_files.is_empty() {
             folders.push(shared.index.dir().clone());
         }
-        folders.order();
+        folders.sort();
         folders.dedup();
         for folder in &folders {
             disk.sync_dir(folder).map_err(Error::io("sync", folder))?;

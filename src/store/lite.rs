@@ -3,6 +3,7 @@
 //! Two properties of its record name the second queue and its number there, so recovery and followers make the same queue of the log. They
 //! count only under the parent topic: a copy that waits for its time or its commit is numbered when it arrives there.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -10,7 +11,6 @@ use super::consume_queue::Queue;
 use super::message::{Append, NewMessage};
 use super::shared::Shared;
 use super::view::View;
-use crate::ordered::OrderedMap;
 use crate::protocol::ids::{QueueId, QueueOffset};
 use crate::protocol::lite;
 use crate::protocol::properties::{self, key};
@@ -42,7 +42,7 @@ fn place<'p>(topic: &str, properties: &'p [u8]) -> Option<(&'p str, QueueOffset)
 /// The append with the numbers that its messages get if it is the next one written; none when it has no such message.
 pub(super) fn numbered(shared: &Shared, append: &Append) -> Option<Append> {
     append.messages.iter().find_map(|message| named(&message.topic, &message.properties))?;
-    let (mut numbered, mut taken) = (append.clone(), OrderedMap::<&str, i64>::new());
+    let (mut numbered, mut taken) = (append.clone(), BTreeMap::<&str, i64>::new());
     for (given, message) in append.messages.iter().zip(&mut numbered.messages) {
         let Some(name) = named(&given.topic, &given.properties) else { continue };
         let mut text = String::from_utf8_lossy(&given.properties).into_owned();

@@ -9,7 +9,6 @@ use std::path::Path;
 
 use super::error::Error;
 use crate::env::Disk;
-use crate::ordered::set_of;
 use crate::protocol::ids::PhysicalOffset;
 
 /// Of a disk that loses more than this, the rest needs no list.
@@ -45,5 +44,5 @@ fn read(disk: &dyn Disk, path: &Path) -> Result<BTreeSet<PhysicalOffset>, Error>
     }
     let content = disk.read(path).map_err(Error::io("read", path))?;
     let text = String::from_utf8_lossy(&content);
-    Ok(set_of(text.lines().filter_map(|line| line.parse().ok().map(PhysicalOffset))))
+    Ok(text.lines().filter_map(|line| line.parse().ok().map(PhysicalOffset)).collect())
 }

@@ -1,7 +1,7 @@
 //! The next number of each queue when a follower becomes leader: the queues know it, except for records that are not
 //! dispatched yet, which are looked through.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -14,7 +14,6 @@ use super::error::Error;
 use super::lite;
 use super::shared::Shared;
 use super::walk::walk;
-use crate::ordered::OrderedMap;
 use crate::protocol::ids::{PhysicalOffset, QueueOffset};
 
 /// The numbers that follow the records up to a position.
@@ -47,7 +46,7 @@ pub(super) fn count(
     to: PhysicalOffset,
     deleted: &HashMap<String, PhysicalOffset>,
 ) -> Result<Numbered, Error> {
-    let (mut queues, mut changes) = (OrderedMap::new(), Vec::new());
+    let (mut queues, mut changes) = (BTreeMap::new(), Vec::new());
     walk(shared, from, to, |record| {
         if dispatch::is_change(shared, record) && !damage::is_lost(record) {
             changes.push((record.physical_offset, Bytes::copy_from_slice(record.bytes)));

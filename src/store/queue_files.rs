@@ -10,7 +10,6 @@ use super::layout;
 use super::log::Patience;
 use super::open_files::FileId;
 use crate::env::{Disk, Entry, File, OpenMode};
-use crate::ordered::Sorting;
 use crate::protocol::ids::{PhysicalOffset, QueueId};
 
 /// The same where the number is likely near `low`: it is looked for in steps that double.
@@ -181,7 +180,7 @@ impl Queues {
         let entries = disk.list(&dir).map_err(Error::io("list", &dir))?;
         let offset = |entry: Entry| layout::parse_offset_name(&entry.name).map(|offset| (offset, entry));
         let mut files: Vec<_> = entries.into_iter().filter(|entry| !entry.is_dir).filter_map(offset).collect();
-        files.order_by_key(|(offset, _)| *offset);
+        files.sort_by_key(|(offset, _)| *offset);
         let whole = files.iter().position(|(_, entry)| entry.len == 0).unwrap_or(files.len());
         for (_, entry) in files.drain(whole..).rev() {
             let path = dir.join(entry.name);

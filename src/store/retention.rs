@@ -5,7 +5,6 @@ use chrono::{Local, TimeZone, Timelike};
 use super::layout;
 use crate::config::Retention;
 use crate::env::{DiskSpace, Entry};
-use crate::ordered::Sorting;
 use crate::protocol::ids::{Millis, Now, millis};
 
 /// A log file as retention sees it.
@@ -26,7 +25,7 @@ pub(super) fn ages(entries: &[Entry]) -> Vec<SegmentAge> {
         Some(SegmentAge { base, modified: Millis(entry.modified_millis), bytes: entry.len })
     };
     let mut ages: Vec<_> = entries.iter().filter(|entry| !entry.is_dir).filter_map(age).collect();
-    ages.order_by_key(|segment| segment.base);
+    ages.sort_by_key(|segment| segment.base);
     ages
 }
 

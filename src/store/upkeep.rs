@@ -6,6 +6,7 @@
 //!  survey of the disk --10 s--> retention decides --> delete
 //! ```
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -21,7 +22,6 @@ use super::open_files::FileId;
 use super::retention;
 use super::shared::{Shared, index_file_name};
 use super::store::{Event, Store};
-use crate::ordered::{OrderedMap, Sorting};
 use crate::protocol::ids::{Millis, Moment, Now, PhysicalOffset, millis};
 
 /// Units in memory before dispatch waits for them to be written: 24 bytes each. From half of that on all tails are written,
@@ -69,8 +69,8 @@ pub(super) struct Upkeep {
     is_crammed: bool,
     /// The queues are settled once the log is durable up to here.
     settle_at: Option<Tally>,
-    pub(super) unsynced_files: OrderedMap<(u64, i64), QueueFile>,
-    unsynced_index: OrderedMap<u64, ()>,
+    pub(super) unsynced_files: BTreeMap<(u64, i64), QueueFile>,
+    unsynced_index: BTreeSet<u64>,
     /// Queues whose files hold units that are gone; these must be erased before the checkpoint passes the record that made
     /// them go.
     pub(super) shortened: Vec<Arc<Queue>>,
@@ -128,8 +128,8 @@ impl Upkeep {
             cleaning_waits: false,
             is_crammed: false,
             settle_at: None,
-            unsynced_files: OrderedMap::new(),
-            unsynced_index: unsynced_index.into_iter().map(|name| (name, ())).collect(),
+            unsynced_files: BTreeMap::new(),
+            unsynced_index: unsynced_index.into_iter().collect(),
             shortened: Vec::new(),
             shortening: Vec::new(),
             topics_to_delete: Vec::new(),
@@ -145,7 +145,7 @@ impl Upkeep {
 
     fn shortening(&mut self) -> Vec<Arc<Queue>> {
         self.shortening.append(&mut self.shortened);
-        self.shortening.order_by_key(|queue| queue.serial);
+        self.shortening.sort_by_key(|queue| queue.serial);
         self.shortening.dedup_by_key(|queue| queue.serial);
         self.shortening.retain(|queue| !queue.is_deleted());
         self.shortening.clone()
@@ -158,8 +158,8 @@ impl Upkeep {
         self.settle_at = None;
         self.settle_wanted = true;
         self.unsynced_files.retain(|(_, unit), file| file.queue.uses_file(*unit));
-        self.unsynced_index.retain(|name, ()| !done.index_deleted.contains(name));
-        self.unsynced_index.extend(done.index_changed.iter().map(|name| (*name, ())));
+        self.unsynced_index.retain(|name| !done.index_deleted.contains(name));
+        self.unsynced_index.extend(done.index_changed.iter());
         self.segment_failed = None;
     }
 
@@ -297,7 +297,7 @@ impl Store {
             Settle {
                 // Copies: should the job fail, all of them are still to be synced.
                 queue_files: self.upkeep.unsynced_files.values().cloned().collect(),
-                index_files: self.upkeep.unsynced_index.keys().copied().collect(),
+                index_files: self.upkeep.unsynced_index.iter().copied().collect(),
                 shortened: self.upkeep.shortening(),
                 checkpoint: self.checkpoint(planned),
             }
@@ -347,7 +347,7 @@ impl Store {
         self.upkeep.tail_units -= written.units;
         self.upkeep.note_unsynced(written.files.into_iter().filter(|file| !file.queue.is_deleted()));
         if let Some(index) = written.index {
-            self.upkeep.unsynced_index.extend(index.touched.iter().map(|name| (*name, ())));
+            self.upkeep.unsynced_index.extend(index.touched.iter());
             self.shared.index.complete(index);
         }
         if let Some(checkpoint) = written.settled {

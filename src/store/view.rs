@@ -14,7 +14,6 @@ use super::log::Patience;
 use super::record::{self, Found};
 use super::shared::Shared;
 use crate::env::DiskSpace;
-use crate::ordered::Sorting;
 use crate::protocol::body::queue_ends::QueueEnds;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::java_hash;
@@ -265,7 +264,7 @@ impl View {
         };
         let max = query.max.min(QUERY_RECORDS_MAX);
         let mut positions = self.shared.index.query(hash, max, query.begin, query.end)?;
-        positions.found.order();
+        positions.found.sort();
         let mut records = Vec::with_capacity(positions.found.len());
         for position in positions.found {
             let record = match self.record_at(position, Patience::MayBlock) {

@@ -1,5 +1,6 @@
 //! What a member of a DLedger group asks of its shell: envelopes, its file, the way of its log.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -8,7 +9,6 @@ use crate::broker::core::Core;
 use crate::broker::event::Event;
 use crate::broker::raft::RaftStatus;
 use crate::broker::upstream::Upstream;
-use crate::ordered::OrderedMap;
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::raft::{Envelope, MemberId, Message, Term};
 use crate::raft::{self, HardState};
@@ -19,7 +19,7 @@ use crate::replication::link::local::LocalLink;
 pub(super) const ENVELOPES_MAX: usize = 64;
 
 /// Where members of the same group in this process give their log.
-pub type LocalLinks = OrderedMap<MemberId, LocalLink>;
+pub type LocalLinks = BTreeMap<MemberId, LocalLink>;
 
 /// Whom the log follows.
 #[derive(Clone, Debug, Default)]

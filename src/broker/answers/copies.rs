@@ -9,7 +9,8 @@
 //! Java's slaves ask once a minute; what changed since is lost when such a slave is promoted. A slave that does not watch (one
 //! of Java's) is waited for by nobody. Members of a DLedger group have topics and groups from their log and watch for offsets only.
 
-use crate::ordered::OrderedMap;
+use std::collections::BTreeMap;
+
 use crate::protocol::ids::{BrokerId, Moment};
 
 /// Watches that may wait; a further one is answered at once.
@@ -67,7 +68,7 @@ struct Waiting<T> {
 #[derive(Debug)]
 pub struct Copies<K, T> {
     watches: Vec<Watch<K>>,
-    slaves: OrderedMap<BrokerId, Slave>,
+    slaves: BTreeMap<BrokerId, Slave>,
     waiting: Vec<Waiting<T>>,
     /// Under a Controller: the slaves that may be elected. No others are waited for.
     counted: Option<Vec<BrokerId>>,
@@ -75,7 +76,7 @@ pub struct Copies<K, T> {
 
 impl<K, T> Default for Copies<K, T> {
     fn default() -> Self {
-        Copies { watches: Vec::new(), slaves: OrderedMap::new(), waiting: Vec::new(), counted: None }
+        Copies { watches: Vec::new(), slaves: BTreeMap::new(), waiting: Vec::new(), counted: None }
     }
 }
 

@@ -3,8 +3,9 @@
 //! Topics and groups are written as soon as they change, offsets at their intervals. One write per file is under way at
 //! a time; requests that changed a file are answered when the change is on disk, so that no acknowledged topic is lost.
 
+use std::collections::BTreeMap;
+
 use crate::config::Broker;
-use crate::ordered::OrderedMap;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Moment, millis};
 
@@ -17,7 +18,7 @@ const RETRY_MILLIS: i64 = 1_000;
 /// The files' writes.
 #[derive(Debug, Default)]
 pub struct Persistence {
-    files: OrderedMap<ConfigFile, Writing>,
+    files: BTreeMap<ConfigFile, Writing>,
     /// When the offsets of consumers were written last.
     pub offsets_saved: Moment,
     /// When those of delay levels were.

@@ -10,9 +10,8 @@
 //! waits for is reached, or as late at its deadline (the message is stored and stays visible then, as in Java). Lanes do not
 //! wait for each other, and a late waiter holds up nobody behind it (in Java's `GroupTransferService` it does).
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
-use crate::ordered::OrderedMap;
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
 /// What a waiter waits for.
@@ -73,14 +72,14 @@ struct Lane<T> {
 /// Whoever waits for its messages to be safe.
 #[derive(Debug)]
 pub struct Waiters<T> {
-    lanes: OrderedMap<Goal, Lane<T>>,
+    lanes: BTreeMap<Goal, Lane<T>>,
     flushed: PhysicalOffset,
     committed: PhysicalOffset,
 }
 
 impl<T> Default for Waiters<T> {
     fn default() -> Self {
-        Waiters { lanes: OrderedMap::new(), flushed: PhysicalOffset(0), committed: PhysicalOffset(0) }
+        Waiters { lanes: BTreeMap::new(), flushed: PhysicalOffset(0), committed: PhysicalOffset(0) }
     }
 }
 

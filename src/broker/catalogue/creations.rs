@@ -2,7 +2,8 @@
 //! (Java: `AdminBrokerProcessor.updateAndCreateTopic` and its like). What a producer or consumer makes by using it does not
 //! count, as in Java. Pure.
 
-use crate::ordered::OrderedMap;
+use std::collections::BTreeMap;
+
 use crate::protocol::codes::response;
 use crate::protocol::ids::Moment;
 
@@ -43,8 +44,8 @@ impl CreationTimes {
 #[derive(Debug, Default)]
 pub struct Creations {
     /// No more than requests in flight.
-    asked: OrderedMap<RequestId, (Creation, Moment)>,
-    times: OrderedMap<(Creation, bool), CreationTimes>,
+    asked: BTreeMap<RequestId, (Creation, Moment)>,
+    times: BTreeMap<(Creation, bool), CreationTimes>,
 }
 
 impl Creations {

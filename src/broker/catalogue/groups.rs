@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 
 use super::journal::Step;
 use super::table::{History, Table};
-use crate::ordered::{CollectMap, OrderedMap};
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::group::{SubscriptionGroupConfig, SubscriptionGroupTable};
 use crate::protocol::ids::Millis;
@@ -31,7 +30,7 @@ const SYSTEM_GROUPS: [&str; 6] = [
 /// All groups of a broker.
 #[derive(Debug, Default)]
 pub struct Groups {
-    table: OrderedMap<Arc<str>, Arc<SubscriptionGroupConfig>>,
+    table: BTreeMap<Arc<str>, Arc<SubscriptionGroupConfig>>,
     /// Topics a group may not read, kept as Java keeps them: group -> topic -> bits.
     forbidden: BTreeMap<String, BTreeMap<String, i32>>,
     history: History<GroupEntry>,
@@ -118,7 +117,7 @@ impl Groups {
     }
 
     fn plain_table(&self) -> BTreeMap<String, SubscriptionGroupConfig> {
-        self.table.iter().map(|(name, group)| (name.to_string(), (**group).clone())).collect_map()
+        self.table.iter().map(|(name, group)| (name.to_string(), (**group).clone())).collect()
     }
 
     /// A group with its interned name.

@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 use super::journal::Step;
 use super::table::{History, Table};
 use crate::config::{Broker, Role};
-use crate::ordered::{CollectMap, OrderedMap, Sorting};
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::topic::{TopicConfig, TopicConfigTable};
 use crate::protocol::ids::Millis;
@@ -95,7 +94,7 @@ impl Topics {
         let state_version = if self.history.journal.is_kept() { 0 } else { self.history.version.state_version };
         TopicConfigTable {
             data_version: DataVersion { state_version, ..self.history.version },
-            topic_config_table: self.table.iter().map(|(name, topic)| (name.to_string(), visible(topic))).collect_map(),
+            topic_config_table: self.table.iter().map(|(name, topic)| (name.to_string(), visible(topic))).collect(),
         }
     }
 
@@ -108,7 +107,7 @@ impl Topics {
     /// All topics by name.
     pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<TopicConfig>)> {
         let mut topics: Vec<_> = self.table.iter().collect();
-        topics.order_by_key(|(name, _)| *name);
+        topics.sort_by_key(|(name, _)| *name);
         topics.into_iter()
     }
 
@@ -118,7 +117,7 @@ impl Topics {
         if self.history.journal.is_settled() {
             return self.iter().collect();
         }
-        let mut topics: OrderedMap<&Arc<str>, &Arc<TopicConfig>> = self.table.iter().collect();
+        let mut topics: BTreeMap<&Arc<str>, &Arc<TopicConfig>> = self.table.iter().collect();
         for Step { name, before, .. } in self.history.journal.unsettled() {
             match before {
                 Some(topic) => topics.insert(name, topic),
@@ -324,7 +323,7 @@ impl Table for Topics {
         let topics = self.settled().into_iter();
         json::to_java(&TopicsFile {
             data_version: self.history.version,
-            topic_config_table: topics.map(|(name, topic)| (name.to_string(), (**topic).clone())).collect_map(),
+            topic_config_table: topics.map(|(name, topic)| (name.to_string(), (**topic).clone())).collect(),
         })
     }
 

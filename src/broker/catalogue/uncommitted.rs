@@ -1,10 +1,9 @@
 //! Changes of topics and groups that a DLedger group has not committed, or that no file has yet. What they mean: `broker/raft/tables.rs`.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use crate::broker::action::{ConfigFile, RequestId};
-use crate::ordered::OrderedMap;
 use crate::protocol::command::Command;
 use crate::protocol::ids::PhysicalOffset;
 
@@ -39,7 +38,7 @@ pub struct Tables {
     /// Changes that are not committed, in log order.
     pub(in crate::broker) pending: VecDeque<Pending>,
     /// Topics that take no message before the log is dispatched up to there.
-    pub(in crate::broker) closed: OrderedMap<Arc<str>, PhysicalOffset>,
+    pub(in crate::broker) closed: BTreeMap<Arc<str>, PhysicalOffset>,
     /// The directory was a master's: messages before this place may have a topic that no table knows.
     pub(in crate::broker) inherits: Option<PhysicalOffset>,
     /// Topics that were deleted since: messages of them from before that are dispatched later make none again.

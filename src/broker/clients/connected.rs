@@ -3,11 +3,11 @@
 //! A client is known by its connection; two connections with one client id are two members, as in Java. Members leave by
 //! unregistering, by their connection's end, or after 120 s without a heartbeat.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
-use crate::ordered::OrderedMap;
 use crate::protocol::body::heartbeat::{ConsumeFromWhere, ConsumeType, ConsumerData, MessageModel, SubscriptionData};
 use crate::protocol::ids::{Moment, Now};
 use crate::remoting::ConnectionId;
@@ -34,14 +34,14 @@ pub struct Member {
 }
 
 /// Members by connection.
-pub type Members = OrderedMap<ConnectionId, Member>;
+pub type Members = BTreeMap<ConnectionId, Member>;
 
 /// Producer groups.
 #[derive(Debug, Default)]
 pub struct Producers {
-    groups: OrderedMap<String, Members>,
+    groups: BTreeMap<String, Members>,
     /// Client id, connection and group of each member: who has asked is found by its id.
-    by_client: OrderedMap<(Arc<str>, ConnectionId, String), ()>,
+    by_client: BTreeSet<(Arc<str>, ConnectionId, String)>,
 }
 
 impl Producers {
@@ -62,14 +62,14 @@ impl Producers {
         if let Some(before) = before {
             self.by_client.remove(&(before.client_id, connection, group.to_owned()));
         }
-        self.by_client.insert((client, connection, group.to_owned()), ());
+        self.by_client.insert((client, connection, group.to_owned()));
     }
 
     /// The newest connection that this client has as a producer (Java: `findChannel`).
     #[must_use]
     pub fn connection_of(&self, client_id: &str) -> Option<ConnectionId> {
-        let members = self.by_client.after(Some(&(client_id.into(), ConnectionId(0), String::new())));
-        members.map(|(member, ())| member).take_while(|member| *member.0 == *client_id).last().map(|member| member.1)
+        let members = self.by_client.range((Arc::from(client_id), ConnectionId(0), String::new())..);
+        members.take_while(|member| *member.0 == *client_id).last().map(|member| member.1)
     }
 
     /// A producer leaves.
@@ -148,9 +148,9 @@ impl ConsumerGroup {
 /// Consumer groups.
 #[derive(Debug, Default)]
 pub struct Consumers {
-    groups: OrderedMap<Arc<str>, ConsumerGroup>,
+    groups: BTreeMap<Arc<str>, ConsumerGroup>,
     /// Groups whose last member has left, as they were: what they subscribe to waits for them.
-    left: OrderedMap<Arc<str>, ConsumerGroup>,
+    left: BTreeMap<Arc<str>, ConsumerGroup>,
 }
 
 /// The members that have to be told that a group changed.
@@ -245,7 +245,8 @@ impl Consumers {
 
     /// The groups behind `name`, in order: those with members and those that had some.
     pub fn last_known_after(&self, name: Option<&Arc<str>>) -> impl Iterator<Item = (&Arc<str>, &ConsumerGroup)> {
-        let (mut here, mut left) = (self.groups.after(name), self.left.after(name));
+        let later = (name.map_or(Unbounded, Excluded), Unbounded);
+        let (mut here, mut left) = (self.groups.range::<Arc<str>, _>(later), self.left.range::<Arc<str>, _>(later));
         let (mut next_here, mut next_left) = (here.next(), left.next());
         std::iter::from_fn(move || match (next_here, next_left) {
             (Some((name, _)), Some((other, _))) if name > other => std::mem::replace(&mut next_left, left.next()),
@@ -266,7 +267,8 @@ impl Consumers {
 
     fn leave(&mut self, mut goes: impl FnMut(&Arc<str>, ConnectionId, &Member) -> bool) -> Changed {
         let mut shrunk = Vec::new();
-        let left = self.groups.extract(|name, group| {
+        let room = GROUPS_MAX.saturating_sub(self.left.len());
+        let emptied = self.groups.extract_if(.., |name, group| {
             let before = group.members.len();
             group.members.retain(|id, member| !goes(name, *id, member));
             if group.members.len() != before {
@@ -274,8 +276,9 @@ impl Consumers {
             }
             group.members.is_empty()
         });
-        let room = GROUPS_MAX.saturating_sub(self.left.len());
-        self.left.extend(left.into_iter().take(room));
+        // `extract_if` is lazy, and every group has to be visited even when `left` is full.
+        let emptied: Vec<_> = emptied.collect();
+        self.left.extend(emptied.into_iter().take(room));
         self.changed(&shrunk)
     }
 

@@ -3,9 +3,8 @@
 //! A lock belongs to a client id and lasts 60 s after its last renewal. Locks live in memory: after a restart clients
 //! take them anew, as with Java.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::ordered::OrderedMap;
 use crate::protocol::ids::Moment;
 
 /// How long a lock lasts without renewal (Java: `rocketmq.broker.rebalance.lockMaxLiveTime`).
@@ -29,7 +28,7 @@ impl Lock {
 /// All locks of a broker.
 #[derive(Debug, Default)]
 pub struct Locks {
-    groups: OrderedMap<String, OrderedMap<LockedQueue, Lock>>,
+    groups: BTreeMap<String, BTreeMap<LockedQueue, Lock>>,
 }
 
 impl Locks {

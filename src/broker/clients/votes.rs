@@ -7,22 +7,21 @@
 //!
 //! Java keeps the locks of a vote that has failed until they expire.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::locks::LockedQueue;
-use crate::ordered::OrderedMap;
 use crate::protocol::body::lock::LockRequest;
 
 /// Votes under way, each under the key of whoever waits for it.
 #[derive(Debug)]
 pub struct Votes<K> {
-    open: OrderedMap<K, Vote>,
+    open: BTreeMap<K, Vote>,
 }
 
 #[derive(Debug)]
 struct Vote {
     asked: LockRequest,
-    granted: OrderedMap<LockedQueue, usize>,
+    granted: BTreeMap<LockedQueue, usize>,
     missing: usize,
     quorum: usize,
 }
@@ -40,7 +39,7 @@ pub struct Outcome {
 
 impl<K> Default for Votes<K> {
     fn default() -> Self {
-        Votes { open: OrderedMap::new() }
+        Votes { open: BTreeMap::new() }
     }
 }
 

@@ -8,11 +8,11 @@
 //!
 //! The number of held pulls is limited; one more is answered at once, and the client asks again.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use hashbrown::HashMap;
 
-use crate::ordered::OrderedMap;
 use crate::protocol::filter::TagFilter;
 use crate::protocol::ids::{Moment, QueueId, QueueOffset};
 use crate::remoting::ConnectionId;
@@ -79,9 +79,9 @@ pub struct SlaveAdvice {
 /// All held pulls of a broker.
 #[derive(Debug, Default)]
 pub struct PendingPulls {
-    held: OrderedMap<RequestId, Pull>,
+    held: BTreeMap<RequestId, Pull>,
     by_queue: HashMap<(Arc<str>, QueueId), Vec<RequestId>>,
-    by_deadline: OrderedMap<(Moment, RequestId), ()>,
+    by_deadline: BTreeSet<(Moment, RequestId)>,
 }
 
 impl PendingPulls {
@@ -95,7 +95,7 @@ impl PendingPulls {
             return Err(pull);
         }
         self.by_queue.entry((Arc::clone(&pull.topic), pull.queue)).or_default().push(pull.to);
-        self.by_deadline.insert((deadline, pull.to), ());
+        self.by_deadline.insert((deadline, pull.to));
         self.held.insert(pull.to, *pull);
         Ok(())
     }
@@ -119,7 +119,7 @@ impl PendingPulls {
     /// The pulls whose time is over.
     pub fn expired(&mut self, now: Moment) -> Vec<Pull> {
         let late: Vec<RequestId> =
-            self.by_deadline.keys().take_while(|(deadline, _)| *deadline <= now).map(|(_, id)| *id).collect();
+            self.by_deadline.iter().take_while(|(deadline, _)| *deadline <= now).map(|(_, id)| *id).collect();
         late.into_iter().filter_map(|id| self.release(id)).collect()
     }
 
@@ -151,7 +151,7 @@ impl PendingPulls {
     /// When the next pull has waited long enough.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Moment> {
-        self.by_deadline.keys().next().map(|(deadline, _)| *deadline)
+        self.by_deadline.first().map(|(deadline, _)| *deadline)
     }
 
     /// How many are held.

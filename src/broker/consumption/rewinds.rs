@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 
 use super::offsets::TopicGroup;
-use crate::ordered::{CollectMap, OrderedMap, Sorting};
 use crate::protocol::ids::Millis;
 
 /// So many of the newest are kept, and up to twice as many. A copy that was away for longer than these may undo one.
@@ -13,7 +12,7 @@ const KEPT: usize = 500;
 
 /// When each of them was, last.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Rewinds(OrderedMap<TopicGroup, Millis>);
+pub struct Rewinds(BTreeMap<TopicGroup, Millis>);
 
 impl Rewinds {
     /// From `{"topic@group":time}`.
@@ -25,7 +24,7 @@ impl Rewinds {
     /// To that.
     #[must_use]
     pub fn to_file(&self) -> BTreeMap<String, i64> {
-        self.0.iter().map(|(key, at)| (key.to_string(), at.0)).collect_map()
+        self.0.iter().map(|(key, at)| (key.to_string(), at.0)).collect()
     }
 
     /// It happened now, though the clock may have gone back since the last time.
@@ -68,7 +67,7 @@ impl Rewinds {
             return;
         }
         let mut newest: Vec<_> = std::mem::take(&mut self.0).into_iter().collect();
-        newest.order_by_key(|(_, at)| std::cmp::Reverse(*at));
+        newest.sort_by_key(|(_, at)| std::cmp::Reverse(*at));
         newest.truncate(KEPT);
         self.0 = newest.into_iter().collect();
     }

@@ -3,7 +3,8 @@
 //! The Controller elects nobody else while its lease lasts. When that is not renewed, the master asks those who could be elected to promise that they will
 //! not lead for a moment, again and again: so a group outlives all its Controllers. Both are counted from when the question was sent.
 
-use crate::ordered::OrderedMap;
+use std::collections::{BTreeMap, BTreeSet};
+
 use crate::protocol::ids::{BrokerId, Moment};
 
 /// For so long after a promise a replica does not lead, even if it is elected.
@@ -22,10 +23,10 @@ pub(super) struct Lease {
     until: Moment,
     /// Anybody may be elected, so promises are worth nothing.
     elects_unclean: bool,
-    promises: OrderedMap<BrokerId, Moment>,
+    promises: BTreeMap<BrokerId, Moment>,
     asked: Option<Moment>,
     /// Slaves whose answer is under way.
-    open: OrderedMap<BrokerId, ()>,
+    open: BTreeSet<BrokerId>,
 }
 
 impl Lease {
@@ -66,7 +67,7 @@ impl Lease {
 
     /// Whether a question goes to this slave: not before the last one has ended, or a master that hears nothing would bind its successor again and again.
     pub fn asks_slave(&mut self, slave: BrokerId) -> bool {
-        self.open.insert(slave, ()).is_none()
+        self.open.insert(slave)
     }
 
     /// The question to this slave was answered, or has failed.

@@ -1,11 +1,12 @@
 //! A replica from its election until it leads no more.
 
+use std::collections::BTreeMap;
+
 use super::lease::Lease;
 use super::replica::Facts;
 use super::session::{Assignment, Session};
 use super::sync_set::{SyncSet, Verdict};
 use super::{Effect, Question, request};
-use crate::ordered::OrderedMap;
 use crate::protocol::codes::{request as code, response};
 use crate::protocol::command::Command;
 use crate::protocol::headers::controller::AlterSyncStateSetRequest;
@@ -42,7 +43,7 @@ pub(super) struct Master {
     pub set: SyncSet,
     lease: Lease,
     /// Where slaves of ours take requests.
-    addresses: OrderedMap<BrokerId, String>,
+    addresses: BTreeMap<BrokerId, String>,
     /// It takes no more messages, and resigns then at the latest.
     resigns_at: Option<Moment>,
     pub has_told_slaves: bool,

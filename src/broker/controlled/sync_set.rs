@@ -7,8 +7,9 @@
 //!
 //! A proposal whose answer is lost may still be accepted. So all who were proposed are waited for until the set has a new epoch, which voids the rest.
 
+use std::collections::BTreeMap;
+
 use super::Ids;
-use crate::ordered::OrderedMap;
 use crate::protocol::body::controller::SyncStateSet;
 use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset};
 
@@ -66,7 +67,7 @@ pub(super) struct SyncSet {
     asks_at: Moment,
     grows_at: Moment,
     alive: Option<Ids>,
-    slaves: OrderedMap<BrokerId, Slave>,
+    slaves: BTreeMap<BrokerId, Slave>,
     /// Where the log ended when the epoch was opened, and when that was.
     opened: (PhysicalOffset, Moment),
     /// The same of the last look.

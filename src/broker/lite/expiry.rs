@@ -75,14 +75,14 @@ impl Lite {
             self.next_sweep = parts.turn.time.steady;
         }
         let unchanged = expired.into_iter().filter(|(queue, end)| parts.turn.view.lite_assigned(queue) == Some(*end));
-        let gone: Queues = unchanged.map(|(queue, _)| (queue, ())).collect();
+        let gone: Queues = unchanged.map(|(queue, _)| queue).collect();
         if gone.is_empty() {
             return;
         }
         tracing::info!(broker = %parts.turn.identity, count = gone.len(), "lite topics have expired");
-        parts.offsets.retain(parts.turn.time.wall, |pair| !gone.contains_key(&pair.topic));
-        self.forget_leases(|_, pair| gone.contains_key(&pair.topic));
-        parts.actions.extend(gone.into_keys().map(|topic| Action::DeleteTopic { topic }));
+        parts.offsets.retain(parts.turn.time.wall, |pair| !gone.contains(&pair.topic));
+        self.forget_leases(|_, pair| gone.contains(&pair.topic));
+        parts.actions.extend(gone.into_iter().map(|topic| Action::DeleteTopic { topic }));
     }
 
     /// The leases of a topic that is deleted go with it.

@@ -14,7 +14,6 @@ use crate::broker::error::Error;
 use crate::broker::event::Event;
 use crate::broker::requests::Outcome;
 use crate::broker::scan::Scan;
-use crate::ordered::{CollectMap, Sorting};
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::headers::lite::LiteInfoRequest;
@@ -66,9 +65,8 @@ impl Lite {
     fn of_broker(&self, parts: &Parts<'_>) -> Value {
         let parents = || parts.catalogue.topics.iter().filter(|(_, config)| settings::is_parent(config));
         let lives: BTreeMap<&str, i64> =
-            parents().map(|(name, config)| (&**name, settings::expiration_minutes(config))).collect_map();
-        let groups: BTreeMap<&str, Vec<&str>> =
-            parents().map(|(name, _)| (&**name, groups_of(parts, name))).collect_map();
+            parents().map(|(name, config)| (&**name, settings::expiration_minutes(config))).collect();
+        let groups: BTreeMap<&str, Vec<&str>> = parents().map(|(name, _)| (&**name, groups_of(parts, name))).collect();
         json!({
             "storeType": "default",
             "maxLmqNum": parts.turn.config.lite.topics_max,
@@ -90,7 +88,7 @@ impl Lite {
             self.subscriptions.subscribers.get(&Consumer { group, client: asked.client_id.into() })
         {
             body["liteTopicCount"] = subscriber.queues.len().into();
-            body["liteTopicSet"] = subscriber.queues.keys().take(listed(asked)).map(|queue| &**queue).collect();
+            body["liteTopicSet"] = subscriber.queues.iter().take(listed(asked)).map(|queue| &**queue).collect();
             body["lastAccessTime"] = subscriber.heard.wall.0.into();
         }
         Ok(body)
@@ -200,9 +198,9 @@ impl Scan for Report {
 fn add_lags(body: &mut Value, mut lags: Vec<(i64, i64, &str)>, worst: usize) {
     let entry = |(since, count, name): &(i64, i64, &str)| json!({ "liteTopic": name, "lagCount": count, "earliestUnconsumedTimestamp": since });
     body["totalLagCount"] = lags.iter().map(|(_, count, _)| count).sum::<i64>().into();
-    lags.order();
+    lags.sort();
     body["earliestUnconsumedTimestamp"] = lags.first().map_or(-1, |(since, ..)| *since).into();
     body["lagTimestampTopK"] = lags.iter().take(worst).map(entry).collect();
-    lags.order_by_key(|(_, count, _)| -count);
+    lags.sort_by_key(|(_, count, _)| -count);
     body["lagCountTopK"] = lags.iter().take(worst).map(entry).collect();
 }

@@ -1,8 +1,9 @@
 //! The messages of a queue that a group has got and not acknowledged (Java: `MemoryConsumerOrderInfoManager`).
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use crate::broker::action::RequestId;
 use crate::broker::consumption::offsets::TopicGroup;
-use crate::ordered::OrderedMap;
 use crate::protocol::ids::{Millis, Moment, QueueOffset};
 
 /// One message that is out.
@@ -49,8 +50,8 @@ impl Lease {
 #[derive(Default)]
 pub(super) struct Leases {
     /// Also those that are over: they know how often their messages came.
-    all: OrderedMap<TopicGroup, Lease>,
-    running: OrderedMap<(Moment, TopicGroup), ()>,
+    all: BTreeMap<TopicGroup, Lease>,
+    running: BTreeSet<(Moment, TopicGroup)>,
 }
 
 impl Leases {
@@ -69,7 +70,7 @@ impl Leases {
     /// One that holds nothing is not kept.
     pub(super) fn insert(&mut self, pair: &TopicGroup, lease: Lease) {
         if let Some(until) = lease.until() {
-            self.running.insert((until, pair.clone()), ());
+            self.running.insert((until, pair.clone()));
             self.all.insert(pair.clone(), lease);
         }
     }
@@ -81,12 +82,12 @@ impl Leases {
     }
 
     pub(super) fn next_deadline(&self) -> Option<Moment> {
-        self.running.keys().next().map(|(until, _)| *until)
+        self.running.first().map(|(until, _)| *until)
     }
 
     /// One whose time has run out, once.
     pub(super) fn next_over(&mut self, now: Moment) -> Option<TopicGroup> {
         self.next_deadline().filter(|until| *until <= now)?;
-        self.running.pop_first().map(|((_, pair), ())| pair)
+        self.running.pop_first().map(|(_, pair)| pair)
     }
 }

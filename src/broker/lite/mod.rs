@@ -25,6 +25,8 @@ mod subscriptions;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
+
 use super::action::{Action, RequestId};
 use super::catalogue::Catalogue;
 use super::consumption::leases::InFlight;
@@ -32,7 +34,6 @@ use super::consumption::offsets::{ConsumerOffsets, TopicGroup};
 use super::event::Event;
 use super::stats::Stats;
 use super::turn::Turn;
-use crate::ordered::OrderedMap;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Moment, QueueId};
 use crate::store::LITE_QUEUE;
@@ -52,7 +53,7 @@ pub struct Lite {
 
 impl Lite {
     /// What a group holds of a lite topic.
-    pub(super) fn in_flight(&self, pair: &TopicGroup) -> Option<OrderedMap<QueueId, InFlight>> {
+    pub(super) fn in_flight(&self, pair: &TopicGroup) -> Option<BTreeMap<QueueId, InFlight>> {
         let lease = self.leases.get(pair)?;
         let held = InFlight { oldest: lease.position(), messages: lease.held.len() as i64, next: lease.end };
         Some([(LITE_QUEUE, held)].into())

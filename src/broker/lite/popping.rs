@@ -1,5 +1,6 @@
 //! POP_LITE_MESSAGE (200070): a poll waits until one of its client's queues has something (Java: `PopLiteMessageProcessor`).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::leases::{Held, Lease};
@@ -10,7 +11,6 @@ use crate::broker::consumption::offsets::TopicGroup;
 use crate::broker::error::Error;
 use crate::broker::event::Event;
 use crate::broker::scan::Scan;
-use crate::ordered::OrderedMap;
 use crate::protocol::codes::response;
 use crate::protocol::command::Command;
 use crate::protocol::headers::lite::PopLiteResponse;
@@ -51,8 +51,8 @@ impl Poll {
 /// Polls that wait; the lane of fetches bounds them.
 #[derive(Default)]
 pub(super) struct Polls {
-    waiting: OrderedMap<(Consumer, Option<RequestId>), Poll>,
-    ends: OrderedMap<(Moment, RequestId), Consumer>,
+    waiting: BTreeMap<(Consumer, Option<RequestId>), Poll>,
+    ends: BTreeMap<(Moment, RequestId), Consumer>,
 }
 
 impl Polls {
@@ -67,7 +67,7 @@ impl Polls {
 
     /// The newest: a client that polls again may have given the others up.
     fn take(&mut self, consumer: &Consumer) -> Option<Poll> {
-        let keys = self.waiting.after(Some(&(consumer.clone(), None))).map(|(key, _)| key);
+        let keys = self.waiting.range((consumer.clone(), None)..).map(|(key, _)| key);
         let key = keys.take_while(|key| key.0 == *consumer).last()?.clone();
         let poll = self.waiting.remove(&key)?;
         self.ends.remove(&(poll.until, poll.to));
@@ -85,7 +85,9 @@ impl Polls {
 
     /// Answers those of one connection, or all.
     pub(super) fn release(&mut self, parts: &mut Parts<'_>, connection: Option<ConnectionId>) {
-        for (_, poll) in self.waiting.extract(|_, poll| connection.is_none_or(|closed| closed == poll.connection)) {
+        for (_, poll) in
+            self.waiting.extract_if(.., |_, poll| connection.is_none_or(|closed| closed == poll.connection))
+        {
             self.ends.remove(&(poll.until, poll.to));
             nothing(parts, &poll);
         }
@@ -139,7 +141,7 @@ impl Lite {
             }
         }
         self.polls.insert(&consumer, poll);
-        self.subscriptions.roused.insert(consumer, ());
+        self.subscriptions.roused.insert(consumer);
     }
 
     /// Brings polls and hints together.
@@ -148,7 +150,7 @@ impl Lite {
         while let Some(pair) = self.leases.next_over(now) {
             self.subscriptions.hint(&pair.topic, Some(&pair.group));
         }
-        while let Some((consumer, ())) = self.subscriptions.roused.pop_first() {
+        while let Some(consumer) = self.subscriptions.roused.pop_first() {
             while let Some(poll) = self.polls.take(&consumer) {
                 let grant = self.grant(parts, consumer.clone(), poll);
                 if grant.queues.is_empty() {

@@ -43,7 +43,7 @@ impl Lite {
         let group = Group::bound_to(parts.catalogue, &wish.group, &wish.topic)?;
         let queues = wanted(&group, wish)?;
         if wish.action == LiteAction::PartialRemove {
-            for queue in queues.keys() {
+            for queue in queues.iter() {
                 if self.subscriptions.remove(&consumer, queue)
                     && group.says("lite.sub.reset.offset.unsubscribe", "true")
                 {
@@ -56,16 +56,16 @@ impl Lite {
             return Err(Error::LiteSubscriptionIllegal { why: "the group has consumeEnable=false" });
         }
         if wish.action == LiteAction::CompleteAdd {
-            for queue in self.subscriptions.queues_of(&consumer).iter().filter(|queue| !queues.contains_key(*queue)) {
+            for queue in self.subscriptions.queues_of(&consumer).iter().filter(|queue| !queues.contains(*queue)) {
                 self.subscriptions.remove(&consumer, queue);
             }
         }
-        let new = queues.keys().filter(|queue| !self.subscriptions.has(&consumer, queue)).count();
+        let new = queues.iter().filter(|queue| !self.subscriptions.has(&consumer, queue)).count();
         let limit = parts.turn.config.lite.subscriptions_max;
         if new > 0 && self.subscriptions.len() + new > limit {
             return Err(Error::LiteSubscriptionsFull { limit });
         }
-        for queue in queues.keys() {
+        for queue in queues.iter() {
             if wish.action == LiteAction::PartialAdd {
                 self.take_from_others(parts, &group, &consumer, queue);
                 wish.offset_option.into_iter().for_each(|option| self.seek(parts, queue, &consumer.group, option));
@@ -75,7 +75,7 @@ impl Lite {
         let hints = if group.is_wildcard() {
             parts.turn.view.lite_queues(Some(&wish.topic))
         } else {
-            queues.into_keys().collect()
+            queues.into_iter().collect()
         };
         self.subscriptions.hint_to(consumer, hints);
         Ok(())
@@ -122,8 +122,8 @@ impl Lite {
 
 fn wanted(group: &Group<'_>, wish: &LiteSubscription) -> Result<Queues, Error> {
     match (group.is_wildcard(), wish.action) {
-        (true, LiteAction::CompleteAdd) => Ok([(lite::queue_name(&wish.topic, "").into(), ())].into()),
+        (true, LiteAction::CompleteAdd) => Ok([lite::queue_name(&wish.topic, "").into()].into()),
         (true, _) => Err(Error::LiteSubscriptionIllegal { why: "a group with lite.sub.wildcard gets all lite topics" }),
-        (false, _) => wish.lite_topic_set.iter().map(|name| Ok((settings::queue(&wish.topic, name)?, ()))).collect(),
+        (false, _) => wish.lite_topic_set.iter().map(|name| settings::queue(&wish.topic, name)).collect(),
     }
 }

@@ -1,16 +1,17 @@
 //! Which client wants which queues, and at which of them it should look (Java: `LiteSubscriptionRegistry`, `LiteEventDispatcher`).
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 use crate::broker::action::RequestId;
 use crate::broker::consumption::offsets::TopicGroup;
-use crate::ordered::OrderedMap;
 use crate::protocol::ids::Now;
 use crate::protocol::lite;
 use crate::remoting::ConnectionId;
 
 /// Names of queues.
-pub(super) type Queues = OrderedMap<Arc<str>, ()>;
+pub(super) type Queues = BTreeSet<Arc<str>>;
 
 /// A client in a group. It is known by its id, so that it may come through another Proxy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,7 +42,8 @@ pub(super) struct Attempt {
 
 impl Subscriber {
     pub(super) fn take_hint(&mut self) -> Option<Arc<str>> {
-        let (queue, ()) = self.hints.after(self.last.as_ref()).next().or_else(|| self.hints.iter().next())?;
+        let later = (self.last.as_deref().map_or(Unbounded, Excluded), Unbounded);
+        let queue = self.hints.range::<str, _>(later).next().or_else(|| self.hints.first())?;
         let queue = Arc::clone(queue);
         self.hints.remove(&queue);
         self.last = Some(Arc::clone(&queue));
@@ -51,10 +53,10 @@ impl Subscriber {
 
 #[derive(Default)]
 pub(super) struct Subscriptions {
-    pub(super) subscribers: OrderedMap<Consumer, Subscriber>,
-    by_queue: OrderedMap<(Arc<str>, Consumer), ()>,
+    pub(super) subscribers: BTreeMap<Consumer, Subscriber>,
+    by_queue: BTreeSet<(Arc<str>, Consumer)>,
     /// Those with a new hint or a new poll.
-    pub(super) roused: OrderedMap<Consumer, ()>,
+    pub(super) roused: BTreeSet<Consumer>,
 }
 
 impl Subscriptions {
@@ -63,11 +65,11 @@ impl Subscriptions {
     }
 
     pub(super) fn has(&self, consumer: &Consumer, queue: &str) -> bool {
-        self.subscribers.get(consumer).is_some_and(|subscriber| subscriber.queues.contains_key(queue))
+        self.subscribers.get(consumer).is_some_and(|subscriber| subscriber.queues.contains(queue))
     }
 
     pub(super) fn queues_of(&self, consumer: &Consumer) -> Vec<Arc<str>> {
-        self.subscribers.get(consumer).into_iter().flat_map(|subscriber| subscriber.queues.keys().cloned()).collect()
+        self.subscribers.get(consumer).into_iter().flat_map(|subscriber| subscriber.queues.iter().cloned()).collect()
     }
 
     /// Who gets the messages of a queue, in one group or in all.
@@ -75,8 +77,7 @@ impl Subscriptions {
         let mut consumers = Vec::new();
         for name in [Arc::clone(queue), lite::queue_name(lite::topic_of(queue), "").into()] {
             let first = (name, Consumer::default());
-            let entries =
-                self.by_queue.after(Some(&first)).map(|(entry, ())| entry).take_while(|entry| entry.0 == first.0);
+            let entries = self.by_queue.range(&first..).take_while(|entry| entry.0 == first.0);
             consumers.extend(
                 entries
                     .map(|entry| &entry.1)
@@ -92,8 +93,8 @@ impl Subscriptions {
             || Subscriber { connection, heard, queues: Queues::new(), hints: Queues::new(), last: None, attempt: None };
         let subscriber = self.subscribers.entry(consumer.clone()).or_insert_with(new);
         (subscriber.connection, subscriber.heard) = (connection, heard);
-        subscriber.queues.insert(Arc::clone(queue), ());
-        self.by_queue.insert((Arc::clone(queue), consumer.clone()), ());
+        subscriber.queues.insert(Arc::clone(queue));
+        self.by_queue.insert((Arc::clone(queue), consumer.clone()));
     }
 
     /// Whether it had the queue. With its last one a client is forgotten.
@@ -104,7 +105,7 @@ impl Subscriptions {
         if subscriber.queues.is_empty() {
             self.subscribers.remove(consumer);
         }
-        self.by_queue.remove(&(Arc::clone(queue), consumer.clone())).is_some()
+        self.by_queue.remove(&(Arc::clone(queue), consumer.clone()))
     }
 
     pub(super) fn remove_all(&mut self, consumer: &Consumer) {
@@ -122,8 +123,8 @@ impl Subscriptions {
 
     pub(super) fn hint_to(&mut self, consumer: Consumer, queues: impl IntoIterator<Item = Arc<str>>) {
         if let Some(subscriber) = self.subscribers.get_mut(&consumer) {
-            subscriber.hints.extend(queues.into_iter().map(|queue| (queue, ())));
-            self.roused.insert(consumer, ());
+            subscriber.hints.extend(queues);
+            self.roused.insert(consumer);
         }
     }
 }

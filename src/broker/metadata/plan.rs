@@ -1,5 +1,6 @@
 //! What to ask the master for, and when: pure.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
@@ -8,7 +9,6 @@ use super::watch::Watch;
 use crate::broker::catalogue::groups::GROUPS_MAX;
 use crate::broker::catalogue::topics::TOPICS_MAX;
 use crate::broker::consumption::offsets::ConsumerOffsets;
-use crate::ordered::OrderedMap;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::group::SubscriptionGroupTable;
 use crate::protocol::body::topic::{TopicConfigAndMapping, TopicConfigTable};
@@ -84,7 +84,7 @@ pub(super) enum Outcome {
 /// Asks for one table at a time.
 #[derive(Debug)]
 pub(super) struct Plan {
-    progress: OrderedMap<Table, Progress>,
+    progress: BTreeMap<Table, Progress>,
     watch: Watch,
 }
 

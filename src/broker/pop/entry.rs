@@ -198,7 +198,7 @@ impl Pops {
         if is_congested {
             congested.entry(connection).or_default();
         } else if let Some(passed_over) = congested.remove(&connection) {
-            passed_over.keys().for_each(|pair| polls.wake(pair));
+            passed_over.iter().for_each(|pair| polls.wake(pair));
         }
     }
 

@@ -1,6 +1,6 @@
 //! What a turn has done to the table of leases goes into the log, and the answers that depend on it wait for that.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use smallvec::{SmallVec, smallvec};
 
@@ -12,7 +12,6 @@ use crate::broker::consumption::leases::records::{self, Writer};
 use crate::broker::consumption::leases::{Checkpoint, CheckpointId, GroupQueue, Stamp};
 use crate::broker::schedule::timer;
 use crate::broker::turn::Turn;
-use crate::ordered::OrderedMap;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{PhysicalOffset, QueueOffset};
 use crate::protocol::pop::BATCH_MAX;
@@ -41,7 +40,7 @@ struct Ended {
 pub(super) struct Journal {
     resets: Vec<GroupQueue>,
     /// With each, whether it is written for the first time.
-    checkpoints: OrderedMap<CheckpointId, bool>,
+    checkpoints: BTreeMap<CheckpointId, bool>,
     ended: Vec<Ended>,
     /// Those of this turn.
     pub answers: Vec<(RequestId, Command)>,
@@ -169,7 +168,7 @@ impl Tenure {
     /// before the messages of those that follow, which nothing else would bring back.
     fn unwritten(&self) -> Vec<(&Checkpoint, bool, QueueOffset)> {
         let known = self.journal.checkpoints.iter().filter_map(|(id, is_new)| Some((self.leases.get(*id)?, *is_new)));
-        let mut goes_on = OrderedMap::new();
+        let mut goes_on = BTreeMap::new();
         let with_next = known.collect::<Vec<_>>().into_iter().rev().map(|(checkpoint, is_new)| {
             let queue = &checkpoint.stamp.queue;
             let at_last = self.leases.cursor(queue).map(|cursor| cursor.next).unwrap_or_default();

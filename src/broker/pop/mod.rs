@@ -31,7 +31,7 @@ mod tenure;
 #[cfg(test)]
 mod tests;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use super::action::{Action, RequestId};
@@ -42,7 +42,6 @@ use super::consumption::offsets::TopicGroup;
 use super::core::Client;
 use super::stats::Stats;
 use super::turn::Turn;
-use crate::ordered::OrderedMap;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Millis, Moment, PhysicalOffset, QueueId};
 
@@ -66,7 +65,7 @@ pub struct Pops {
     /// `consumerOrderInfo.json`, until a tenure has taken it over.
     order_file: Option<Vec<u8>>,
     /// What slaves have handed over, by their addresses, for as long.
-    handed: OrderedMap<String, Vec<handover::Handed>>,
+    handed: BTreeMap<String, Vec<handover::Handed>>,
 }
 
 impl Pops {

@@ -11,7 +11,6 @@ use crate::broker::action::Action;
 use crate::broker::consumption::leases::{Cursor, GroupQueue};
 use crate::broker::consumption::offsets::TopicGroup;
 use crate::config;
-use crate::ordered::Sorting;
 use crate::protocol::body::group::SubscriptionGroupConfig;
 use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::ids::QueueId;
@@ -95,7 +94,7 @@ impl Tenure {
                     read.supplies.len() - 1
                 });
                 read.supplies[index].again.extend(checkpoint.leases.iter().map(|lease| (id, *lease)));
-                read.supplies[index].again.order_by_key(|(_, lease)| lease.offset);
+                read.supplies[index].again.sort_by_key(|(_, lease)| lease.offset);
             }
             *may_repeat = !read.supplies.is_empty();
             if *may_repeat {
@@ -168,7 +167,7 @@ impl Tenure {
             if poll.kind == Kind::Pop
                 && let Some(passed_over) = self.congested.get_mut(&poll.connection)
             {
-                passed_over.insert(read.pair.clone(), ());
+                passed_over.insert(read.pair.clone());
                 over.extend(is_overdue.then_some(poll.to));
                 continue;
             }

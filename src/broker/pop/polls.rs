@@ -1,12 +1,11 @@
 //! Pops, notifications and peeks until they are answered, by group and topic (Java: `PopLongPollingService`).
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use crate::broker::action::RequestId;
 use crate::broker::consumption::leases::GroupQueue;
 use crate::broker::consumption::offsets::TopicGroup;
-use crate::ordered::OrderedMap;
 use crate::protocol::filter::TagFilter;
 use crate::protocol::ids::{Moment, QueueId, QueueOffset};
 use crate::protocol::pop::Source;
@@ -57,7 +56,7 @@ pub(super) struct Waiting {
     /// It may repeat a pop whose answer was lost.
     pub may_repeat: bool,
     /// Who only looks moves no cursor, and remembers by itself what it does not want.
-    pub passed: OrderedMap<GroupQueue, QueueOffset>,
+    pub passed: BTreeMap<GroupQueue, QueueOffset>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,15 +81,15 @@ pub(super) struct Subscription {
 
 #[derive(Debug, Default)]
 pub(super) struct Polls {
-    subscriptions: OrderedMap<TopicGroup, Subscription>,
+    subscriptions: BTreeMap<TopicGroup, Subscription>,
     /// Who reads a topic or a retry topic.
-    readers: OrderedMap<Arc<str>, Vec<TopicGroup>>,
-    deadlines: OrderedMap<(Moment, RequestId), TopicGroup>,
+    readers: BTreeMap<Arc<str>, Vec<TopicGroup>>,
+    deadlines: BTreeMap<(Moment, RequestId), TopicGroup>,
     /// How many each peer has.
-    by_connection: OrderedMap<ConnectionId, usize>,
+    by_connection: BTreeMap<ConnectionId, usize>,
     /// Those to look at.
     woken: VecDeque<TopicGroup>,
-    is_woken: OrderedMap<TopicGroup, ()>,
+    is_woken: BTreeSet<TopicGroup>,
     /// Reads under way.
     pub reads: usize,
 }
@@ -130,7 +129,7 @@ impl Polls {
             Subscription { waiting: VecDeque::new(), reading: Reading::No, retry_topics, served: poll.to.0 as usize }
         });
         let may_repeat = poll.attempt.is_some();
-        subscription.waiting.push_back(Waiting { poll: Arc::new(poll), may_repeat, passed: OrderedMap::new() });
+        subscription.waiting.push_back(Waiting { poll: Arc::new(poll), may_repeat, passed: BTreeMap::new() });
         self.wake(pair);
     }
 
@@ -175,18 +174,18 @@ impl Polls {
             let wants = |Waiting { poll, .. }: &Waiting| {
                 poll.reads(arrival.queue, is_retry) && poll.tags.matches(arrival.tags_code)
             };
-            if !self.is_woken.contains_key(pair)
+            if !self.is_woken.contains(pair)
                 && let Some(first) = waiting.iter().position(wants)
             {
                 waiting.rotate_left(first);
-                self.is_woken.insert(pair.clone(), ());
+                self.is_woken.insert(pair.clone());
                 self.woken.push_back(pair.clone());
             }
         }
     }
 
     pub fn wake(&mut self, pair: &TopicGroup) {
-        if self.of(pair).next().is_some() && self.is_woken.insert(pair.clone(), ()).is_none() {
+        if self.of(pair).next().is_some() && self.is_woken.insert(pair.clone()) {
             self.woken.push_back(pair.clone());
         }
     }

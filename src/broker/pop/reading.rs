@@ -1,5 +1,6 @@
 //! One read for the polls of a group, beside the turn: each goes along its route and takes what those before it have left.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -11,7 +12,6 @@ use crate::broker::consumption::leases::{CheckpointId, GroupQueue, Lease};
 use crate::broker::consumption::offsets::TopicGroup;
 use crate::broker::event::Event;
 use crate::broker::scan::Scan;
-use crate::ordered::OrderedMap;
 use crate::protocol::filter::TagFilter;
 use crate::protocol::ids::{QueueId, QueueOffset};
 use crate::protocol::record::{BodyCrc, RecordView};
@@ -54,7 +54,7 @@ impl Supply {
     }
 
     /// What is left of it behind what a poll has passed.
-    pub fn behind(&self, passed: &OrderedMap<GroupQueue, QueueOffset>) -> Option<Supply> {
+    pub fn behind(&self, passed: &BTreeMap<GroupQueue, QueueOffset>) -> Option<Supply> {
         let start = self.fresh.start.max(passed.get(&self.queue).copied().unwrap_or_default());
         Some(Supply { fresh: start..self.fresh.end, ..self.clone() }).filter(|supply| supply.len() > 0)
     }

@@ -1,5 +1,6 @@
 //! Reading the revive topic: all that is still needed when a tenure begins, later what timers bring.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::tenure::{RETRY_MILLIS, Tenure};
@@ -11,7 +12,6 @@ use crate::broker::consumption::offsets::{ConsumerOffsets, TopicGroup};
 use crate::broker::event::Event;
 use crate::broker::scan::Scan;
 use crate::broker::turn::Turn;
-use crate::ordered::OrderedMap;
 use crate::protocol::ids::{Moment, Now, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::properties::key;
 use crate::protocol::record::{BodyCrc, RecordView};
@@ -38,7 +38,7 @@ struct Reader {
 pub(super) struct ReviveLog {
     /// The topic, and the group whose offsets name the last record of each queue that is not needed.
     pair: TopicGroup,
-    queues: OrderedMap<QueueId, Reader>,
+    queues: BTreeMap<QueueId, Reader>,
     /// Nothing is read until the log that the tenure began with is dispatched up to this end.
     awaited: Option<PhysicalOffset>,
     is_reading: bool,
@@ -52,7 +52,7 @@ impl ReviveLog {
         let topic = topic_name::revive_topic(&turn.identity.cluster).into();
         ReviveLog {
             pair: TopicGroup { topic, group: topic_name::REVIVE_GROUP.into() },
-            queues: OrderedMap::new(),
+            queues: BTreeMap::new(),
             // The log of a slave may end within a record.
             awaited: Some(if turn.is_slave() { turn.view.dispatched() } else { turn.view.log_range().1 }),
             is_reading: false,

@@ -1,5 +1,7 @@
 //! The time during which one broker serves those who pop, and the order of what it does in a turn.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use super::journal::Journal;
 use super::polls::Polls;
 use super::reading::Harvest;
@@ -9,7 +11,6 @@ use super::{Context, Found, Notice, Progress};
 use crate::broker::consumption::leases::commits::{self, Commits};
 use crate::broker::consumption::leases::{Leases, Stamp};
 use crate::broker::consumption::offsets::TopicGroup;
-use crate::ordered::OrderedMap;
 use crate::protocol::ids::{Millis, Moment, QueueOffset};
 use crate::remoting::ConnectionId;
 use crate::store::Arrival;
@@ -36,7 +37,7 @@ pub(super) struct Tenure {
     pub leases: Leases,
     pub polls: Polls,
     /// Peers that do not take their answers now, each with the groups and topics whose messages it was passed over for.
-    pub congested: OrderedMap<ConnectionId, OrderedMap<TopicGroup, ()>>,
+    pub congested: BTreeMap<ConnectionId, BTreeSet<TopicGroup>>,
     pub log: ReviveLog,
     pub journal: Journal,
     pub commits: Commits,
@@ -57,7 +58,7 @@ impl Tenure {
             is_handed_over: false,
             leases: Leases::default(),
             polls: Polls::default(),
-            congested: OrderedMap::new(),
+            congested: BTreeMap::new(),
             log: ReviveLog::new(cx.turn),
             journal: Journal::default(),
             commits: Commits::default(),

@@ -42,7 +42,6 @@ use crate::broker::error::Error;
 use crate::broker::leadership::Leadership;
 use crate::broker::raft::offsets::{apply_offsets, hold_dispatched, offsets_held};
 use crate::broker::turn::Turn;
-use crate::ordered::Sorting;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::record::{BodyCrc, RecordView};
@@ -348,7 +347,7 @@ pub(in crate::broker) fn recall_tables(
     let tables = catalogue.topics.position().min(catalogue.groups.position());
     let mut records = records_from(turn, topic_name::DLEDGER_TABLES, tables)?;
     records.extend(records_from(turn, topic_name::DLEDGER_OFFSETS, offsets)?);
-    records.order();
+    records.sort();
     for start in records {
         let Some(record) = turn.view.record_at(start, Patience::MayBlock)? else { continue };
         if apply_offsets(consumption, leadership, turn, start, &record) {

@@ -16,7 +16,6 @@ use crate::broker::consumption::Consumption;
 use crate::broker::consumption::modes::MODES_MAX;
 use crate::broker::error::Error;
 use crate::broker::turn::Turn;
-use crate::ordered::Sorting;
 use crate::protocol::body::MessageQueue;
 use crate::protocol::body::assignment::{
     MessageQueueAssignment, MessageRequestMode, QueryAssignmentRequest, QueryAssignmentResponse, SetMessageRequestMode,
@@ -122,7 +121,7 @@ fn readable_queues(route: &TopicRouteData) -> Vec<(&str, i32)> {
     let brokers = route.queue_datas.iter().filter(|broker| perm::is_readable(broker.perm));
     let queues = brokers.flat_map(|broker| (0..broker.read_queue_nums).map(|id| (&*broker.broker_name, id)));
     let mut queues: Vec<_> = queues.take(QUEUES_MAX).collect();
-    queues.order();
+    queues.sort();
     queues
 }
 
@@ -159,7 +158,7 @@ fn part(clients: &Clients, asked: &QueryAssignmentRequest, sharing: Option<usize
     };
     let Some(group) = clients.consumers.get(&asked.consumer_group) else { return Rule::Unknown };
     let mut ids: Vec<&str> = group.members.values().map(|member| &*member.client_id).collect();
-    ids.order();
+    ids.sort();
     ids.dedup();
     if sharing.is_some_and(|neighbours| neighbours == 0 || neighbours + 1 >= ids.len()) {
         return Rule::EveryBroker;

@@ -23,7 +23,6 @@ use crate::broker::core::{Client, Core};
 use crate::broker::error::Error;
 use crate::broker::requests::pull::{moved, read_again};
 use crate::broker::turn::Turn;
-use crate::ordered::CollectMap;
 use crate::protocol::body::progress::{ConsumerStatusBody, ResetOffsetBody};
 use crate::protocol::codes::{request, response, version};
 use crate::protocol::command::{Body, Command};
@@ -229,7 +228,7 @@ pub(in crate::broker) fn progress_of(answers: Vec<(Arc<str>, Command)>) -> Comma
         let body: ConsumerStatusBody = json::from_java(&answer.body.to_bytes()).ok()?;
         Some((client.to_string(), body.message_queue_table))
     });
-    ok_json(&ConsumerStatusBody { consumer_table: table.collect_map(), ..ConsumerStatusBody::default() })
+    ok_json(&ConsumerStatusBody { consumer_table: table.collect(), ..ConsumerStatusBody::default() })
 }
 
 /// The request as it goes on to a client: its code, header and version, under a number of the broker's own.

@@ -12,7 +12,6 @@ use crate::broker::consumption::Consumption;
 use crate::broker::error::Error;
 use crate::broker::stats::Stats;
 use crate::broker::turn::Turn;
-use crate::ordered::CollectMap;
 use crate::protocol::body::group::{
     GroupForbidden, SubscriptionGroupConfig, SubscriptionGroupList, SubscriptionGroupTable,
 };
@@ -104,7 +103,7 @@ pub(super) fn all_groups(catalogue: &Catalogue, command: &Command) -> Result<Com
     let page = page(table.data_version, known, header.data_version, header.group_seq, header.max_group_num);
     if page.size != usize::MAX {
         let groups = std::mem::take(&mut table.subscription_group_table);
-        table.subscription_group_table = groups.into_iter().skip(page.first).take(page.size).collect_map();
+        table.subscription_group_table = groups.into_iter().skip(page.first).take(page.size).collect();
         let SubscriptionGroupTable { forbidden_table, subscription_group_table, .. } = &mut table;
         forbidden_table.retain(|group, _| subscription_group_table.contains_key(group));
     }

@@ -12,7 +12,6 @@ use crate::broker::error::Error;
 use crate::broker::stats::Stats;
 use crate::broker::stats::name;
 use crate::broker::turn::Turn;
-use crate::ordered::{CollectMap, set_of};
 use crate::protocol::body::MessageQueue;
 use crate::protocol::body::connection::{
     Connection, ConsumerConnection, ProducerConnection, ProducerInfo, ProducerTable,
@@ -162,7 +161,7 @@ pub(super) fn topic_stats(
     let (_, config) = catalogue.topic(topic)?;
     let queues = config.write_queue_nums.max(config.read_queue_nums);
     let body = TopicStatsTable {
-        offset_table: (0..queues).map(|number| (queue(turn, topic, number), range(turn, topic, number))).collect_map(),
+        offset_table: (0..queues).map(|number| (queue(turn, topic, number), range(turn, topic, number))).collect(),
         topic_put_tps: tps_per_minute(stats, name::TOPIC_PUT_NUMS, topic),
     };
     Ok(Query::Stats(StatsQuery::Topic(body)))
@@ -195,12 +194,12 @@ fn topics_to_report(
 ) -> BTreeSet<String> {
     let group = header.consumer_group;
     let listed = header.topic_list.unwrap_or_default().split(';').map(str::trim).filter(|topic| !topic.is_empty());
-    let listed: BTreeSet<String> = set_of(listed.map(str::to_owned));
+    let listed: BTreeSet<String> = listed.map(str::to_owned).collect();
     if !listed.is_empty() {
         return listed;
     }
     let candidates: BTreeSet<String> = match header.topic.filter(|topic| !topic.trim().is_empty()) {
-        Some(topic) => set_of([topic.to_owned()].into_iter()),
+        Some(topic) => [topic.to_owned()].into_iter().collect(),
         None => consumption.offsets.topics_of(group).map(ToString::to_string).collect(),
     };
     candidates.into_iter().filter(|topic| super::group_admin::may_consume(clients, group, topic)).collect()
@@ -319,7 +318,7 @@ pub(super) fn producer_table(clients: &Clients) -> Command {
     };
     let groups = clients.producers.iter();
     let data = groups.map(|(group, members)| (group.to_owned(), members.values().map(info).collect()));
-    ok_json(&ProducerTable { data: data.collect_map() })
+    ok_json(&ProducerTable { data: data.collect() })
 }
 
 /// A queue of this broker as bodies name it.

@@ -13,7 +13,6 @@ use crate::broker::core::Core;
 use crate::broker::error::Error;
 use crate::broker::requests::pull::nothing_new;
 use crate::broker::turn::Turn;
-use crate::ordered::CollectMap;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::group::{GroupList, QuerySubscription};
 use crate::protocol::body::topic::{
@@ -186,7 +185,7 @@ pub(super) fn all_topics(catalogue: &Catalogue, command: &Command) -> Result<Com
     let topics = topics.into_iter().skip(page.first).take(page.size);
     let mut answer = ok_json(&TopicConfigAndMapping {
         data_version: version,
-        topic_config_table: topics.map(|(name, topic)| (name.to_string(), (**topic).clone())).collect_map(),
+        topic_config_table: topics.map(|(name, topic)| (name.to_string(), (**topic).clone())).collect(),
         ..TopicConfigAndMapping::default()
     });
     let total = i32::try_from(known).unwrap_or(i32::MAX);

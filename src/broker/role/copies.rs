@@ -8,11 +8,12 @@
 //! A master that began with nothing and of whose name there is nobody else is ready at once; no start waits for an answer of a slave. So is one whose only
 //! NameServer is its own and begins with it: whether that has heard of a slave yet is chance.
 
+use std::collections::BTreeMap;
+
 use crate::broker::action::Action;
 use crate::broker::group::Members;
 use crate::broker::leadership::Leadership;
 use crate::broker::turn::Turn;
-use crate::ordered::OrderedMap;
 use crate::protocol::ids::{BrokerId, PhysicalOffset};
 use crate::replication::progress::Replica;
 
@@ -23,9 +24,9 @@ const GREETINGS_MAX: u32 = 3;
 #[derive(Debug, Default)]
 pub struct OtherCopies {
     /// Those that have greeted since they last followed.
-    greeted: OrderedMap<BrokerId, Greetings>,
+    greeted: BTreeMap<BrokerId, Greetings>,
     /// Of a master that began with nothing: those that NameServers name and that have not come yet. None when that is settled.
-    unheard: Option<OrderedMap<BrokerId, String>>,
+    unheard: Option<BTreeMap<BrokerId, String>>,
 }
 
 #[derive(Debug, Default)]
@@ -47,7 +48,7 @@ pub(super) fn is_link_of(replica: Replica, member: BrokerId, address: &str) -> b
 
 impl OtherCopies {
     pub(super) fn new(began_with_nothing: bool) -> OtherCopies {
-        OtherCopies { greeted: OrderedMap::new(), unheard: began_with_nothing.then(OrderedMap::new) }
+        OtherCopies { greeted: BTreeMap::new(), unheard: began_with_nothing.then(BTreeMap::new) }
     }
 
     /// Why this master is held back.
@@ -127,7 +128,7 @@ impl Leadership {
                 || progress.sessions().any(|(_, session)| is_link_of(session.replica, id, address))
         };
         let others = members.iter().filter(|(id, address)| **id != own && !has_come(**id, address));
-        let unheard: OrderedMap<_, _> = others.map(|(id, address)| (*id, address.clone())).collect();
+        let unheard: BTreeMap<_, _> = others.map(|(id, address)| (*id, address.clone())).collect();
         self.part.copies.unheard = Some(unheard).filter(|unheard| !unheard.is_empty());
         self.review_copies(turn);
         // Until then the container holds it back.

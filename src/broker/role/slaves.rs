@@ -6,7 +6,6 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use crate::ordered::set_of;
 use crate::protocol::ids::{BrokerId, Moment};
 use crate::quorum::saving::Saving;
 
@@ -29,7 +28,7 @@ impl Slaves {
     #[must_use]
     pub fn from_file(content: &[u8]) -> Slaves {
         let text = String::from_utf8_lossy(content);
-        let ids = set_of(text.lines().filter_map(|line| line.trim().parse().ok().map(BrokerId)));
+        let ids = text.lines().filter_map(|line| line.trim().parse().ok().map(BrokerId)).collect();
         let gives_way = text.lines().any(|line| line == ANY);
         let source = text.lines().find_map(|line| line.strip_prefix(ANY)?.parse().ok().map(BrokerId));
         Slaves { ids, gives_way, source: source.filter(|_| gives_way) }

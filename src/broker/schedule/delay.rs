@@ -21,7 +21,6 @@ use std::collections::{BTreeMap, VecDeque};
 use serde::{Deserialize, Serialize};
 
 use crate::broker::changes::Changes;
-use crate::ordered::CollectMap;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::ids::{Millis, Moment, Now, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::json;
@@ -302,7 +301,7 @@ impl Delays {
         let table = self.levels.iter().enumerate().filter(|(_, level)| level.durable.0 > 0);
         json::to_java(&DelayFile {
             data_version: self.version,
-            offset_table: table.map(|(index, level)| ((index + 1).to_string(), level.durable.0)).collect_map(),
+            offset_table: table.map(|(index, level)| ((index + 1).to_string(), level.durable.0)).collect(),
         })
     }
 

@@ -7,13 +7,13 @@
 mod counts;
 pub mod series;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 use std::time::Duration;
 
 use hashbrown::HashMap;
 
-use crate::ordered::OrderedMap;
 use crate::protocol::ids::Moment;
 use crate::store::Appended;
 
@@ -113,7 +113,7 @@ impl PutLatency {
 pub struct Stats {
     /// Not in order: every put looks its topic up, and of ten thousand a tree compares fourteen.
     topics: HashMap<Arc<str>, Box<TopicStats>>,
-    groups: OrderedMap<TopicGroup, GroupStats>,
+    groups: BTreeMap<TopicGroup, GroupStats>,
     topics_shown: usize,
     pairs_shown: usize,
     /// What was stored in topics without series of their own.
@@ -310,7 +310,7 @@ impl Stats {
 
     /// The counts of every topic and group behind `after`.
     pub fn groups(&self, after: Option<&TopicGroup>) -> impl Iterator<Item = (&TopicGroup, &GroupStats)> {
-        self.groups.after(after)
+        self.groups.range((after.map_or(Unbounded, Excluded), Unbounded))
     }
 
     /// A series by its Java name and key; `None` for a name we do not keep or a key that saw nothing.

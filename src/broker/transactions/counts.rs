@@ -1,8 +1,7 @@
 //! What has become of transactions since the start, by topic (Java: `TransactionMetrics`).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
-
-use crate::ordered::OrderedMap;
 
 /// Topics with counts of their own, first come first served; the others share theirs.
 const TOPICS_MAX: usize = 1_000;
@@ -35,7 +34,7 @@ impl Counts {
 
 #[derive(Default)]
 pub(super) struct TopicCounts {
-    topics: OrderedMap<Arc<str>, Counts>,
+    topics: BTreeMap<Arc<str>, Counts>,
     others: Option<Counts>,
 }
 

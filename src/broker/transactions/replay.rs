@@ -1,6 +1,7 @@
 //! Which transactions are open, found by reading the log. The two queues would not do: Java writes operations seconds after the
 //! commits, and not at all when it stops meanwhile.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::forms::{self, Fingerprint, Given, QUEUE};
@@ -9,7 +10,6 @@ use super::table::Half;
 use super::{Duty, Positions, Step, Transactions, Written};
 use crate::broker::action::Action;
 use crate::broker::turn::Turn;
-use crate::ordered::OrderedMap;
 use crate::protocol::ids::{Millis, Moment, PhysicalOffset, QueueOffset};
 use crate::protocol::properties::key;
 use crate::protocol::record::RecordView;
@@ -66,9 +66,9 @@ pub(super) struct Replay {
     next: Option<Start>,
     /// When to read; none while a read runs.
     due: Option<Moment>,
-    firsts: OrderedMap<QueueOffset, Fingerprint>,
+    firsts: BTreeMap<QueueOffset, Fingerprint>,
     /// Half messages that are done with and have no operation: Java would ask about them again.
-    unmarked: OrderedMap<QueueOffset, ()>,
+    unmarked: BTreeSet<QueueOffset>,
 }
 
 impl Replay {
@@ -145,7 +145,7 @@ impl Transactions {
         };
         if let Some(offset) = ended.map(|half| half.offset) {
             self.table.remove(offset);
-            replay.unmarked.insert(offset, ());
+            replay.unmarked.insert(offset);
         }
         match fact {
             Fact::Operation(offset) => {
@@ -178,7 +178,7 @@ impl Transactions {
     fn finish_replay(&mut self, turn: &Turn, replay: Replay, actions: &mut Vec<Action>) {
         tracing::info!(broker = %turn.identity, open = self.table.len(), "transactions taken over");
         if self.duty == Duty::Leads {
-            let unmarked: Vec<_> = replay.unmarked.into_keys().collect();
+            let unmarked: Vec<_> = replay.unmarked.into_iter().collect();
             for halves in unmarked.chunks(MARKS_MAX) {
                 let operation = self.forms.operation(turn, halves);
                 self.write(turn, Some(operation), Written::of_broker(None, Step::Mark), actions);

@@ -1,12 +1,13 @@
 //! The half messages that are open.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::counts::TopicCounts;
 use super::forms::{Fingerprint, Pending};
-use crate::ordered::OrderedMap;
 use crate::protocol::ids::{Moment, PhysicalOffset, QueueOffset};
 
 /// Bytes of new half messages that stay in memory: most are committed within milliseconds, and need not be read for it.
@@ -60,8 +61,8 @@ impl Half {
 
 #[derive(Default)]
 pub(super) struct Table {
-    open: OrderedMap<QueueOffset, Half>,
-    by_fingerprint: OrderedMap<(Fingerprint, QueueOffset), ()>,
+    open: BTreeMap<QueueOffset, Half>,
+    by_fingerprint: BTreeSet<(Fingerprint, QueueOffset)>,
     kept_bytes: usize,
     pub(super) counts: TopicCounts,
 }
@@ -81,12 +82,12 @@ impl Table {
 
     /// Those behind one, oldest first.
     pub(super) fn after(&self, offset: Option<QueueOffset>) -> impl Iterator<Item = &Half> {
-        self.open.after(offset.as_ref()).map(|(_, half)| half)
+        self.open.range((offset.map_or(Unbounded, Excluded), Unbounded)).map(|(_, half)| half)
     }
 
     /// Those with a fingerprint, oldest first: one, unless a producer has sent the very same twice in a millisecond.
     pub(super) fn alike(&self, fingerprint: Fingerprint) -> impl Iterator<Item = &Half> {
-        let keys = self.by_fingerprint.after(Some(&(fingerprint, QueueOffset(-1)))).map(|(key, ())| key);
+        let keys = self.by_fingerprint.range((fingerprint, QueueOffset(0))..);
         keys.take_while(move |(other, _)| *other == fingerprint).filter_map(|(_, offset)| self.get(*offset))
     }
 
@@ -116,7 +117,7 @@ impl Table {
         self.kept_bytes += half.kept_bytes();
         self.counts.of(&half.topic).open += 1;
         if let Some(fingerprint) = half.fingerprint {
-            self.by_fingerprint.insert((fingerprint, half.offset), ());
+            self.by_fingerprint.insert((fingerprint, half.offset));
         }
         self.open.insert(half.offset, half);
     }

@@ -15,7 +15,6 @@ use crate::cluster::registration::Registrar;
 use crate::config;
 use crate::env::mailbox::{self, Receiver, Sender};
 use crate::env::{Env, TaskKind, Tasks};
-use crate::ordered::Sorting;
 use crate::protocol::body::route::TopicRouteData;
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
@@ -210,7 +209,7 @@ impl Bridge {
     /// Asks one NameServer after the other, those that answered last first.
     async fn ask(&self, topic: &str, is_topics_own: bool) -> Result<Vec<Candidate>, String> {
         let mut servers = self.ways.registrar.status();
-        servers.order_by_key(|server| server.reachable != Some(true));
+        servers.sort_by_key(|server| server.reachable != Some(true));
         let mut failed = "there is no NameServer to ask for its route, see namesrvAddr".to_owned();
         for server in servers {
             let mut command = Command { code: request::GET_ROUTEINFO_BY_TOPIC, ..Command::default() };

@@ -27,6 +27,7 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -36,7 +37,6 @@ use tokio::sync::watch;
 use crate::config::Peer;
 use crate::env::mailbox::{self, Receiver, Sender};
 use crate::env::{Env, Stream, TaskKind, Tasks};
-use crate::ordered::OrderedMap;
 use crate::protocol::raft::{Envelope, MemberId, Message};
 use crate::replication::link::local::LocalLink;
 
@@ -92,7 +92,7 @@ pub(crate) struct Counters {
 }
 
 /// The local links of the members in this process, by group.
-type LocalLinks = OrderedMap<Arc<str>, OrderedMap<MemberId, LocalLink>>;
+type LocalLinks = BTreeMap<Arc<str>, BTreeMap<MemberId, LocalLink>>;
 
 /// The transport of one container; clones are the same.
 #[derive(Clone)]
@@ -168,7 +168,7 @@ impl Members {
     }
 
     /// The local links of the other members of a group in this process.
-    pub(crate) fn others(&self, who: &GroupMember) -> OrderedMap<MemberId, LocalLink> {
+    pub(crate) fn others(&self, who: &GroupMember) -> BTreeMap<MemberId, LocalLink> {
         let mut others = self.local_links.borrow().get(&who.group).cloned().unwrap_or_default();
         others.remove(&who.member);
         others

@@ -1,5 +1,6 @@
 //! The one task that decides: every envelope, every roster and every end passes through it, so nothing overtakes.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -13,7 +14,6 @@ use crate::config::Peer;
 use crate::env::mailbox::{self, Receiver, Sender};
 use crate::env::sleep_if;
 use crate::env::{Env, Stream, TaskKind};
-use crate::ordered::OrderedMap;
 use crate::protocol::raft::{Envelope, Frame, Greeting, Roster};
 
 /// Envelopes that may wait for one stream; those that find no place are dropped.
@@ -38,8 +38,8 @@ pub(super) struct Owner {
     me: ContainerId,
     name: Arc<str>,
     plan: Plan,
-    members: OrderedMap<GroupMember, Arc<dyn Member>>,
-    streams: OrderedMap<StreamId, Sender<Envelope>>,
+    members: BTreeMap<GroupMember, Arc<dyn Member>>,
+    streams: BTreeMap<StreamId, Sender<Envelope>>,
     roster: watch::Sender<Arc<Roster>>,
     envelopes: Receiver<Envelope>,
     arrivals: Receiver<Event>,
@@ -60,8 +60,8 @@ impl Owner {
             me,
             name: "members".into(),
             plan: Plan::new(me),
-            members: OrderedMap::new(),
-            streams: OrderedMap::new(),
+            members: BTreeMap::new(),
+            streams: BTreeMap::new(),
             roster: watch::Sender::new(Arc::default()),
             envelopes,
             arrivals,

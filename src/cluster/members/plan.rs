@@ -1,10 +1,10 @@
 //! Who is where, who is to be dialed when, which of two streams stays: pure.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::GroupMember;
 use crate::config::Peer;
-use crate::ordered::{CollectMap, OrderedMap};
 use crate::protocol::raft::{Life, MemberId, Roster};
 
 /// First pause after an attempt that failed; doubles.
@@ -85,23 +85,23 @@ struct Target {
 #[derive(Debug)]
 pub(super) struct Plan {
     me: ContainerId,
-    own: OrderedMap<GroupMember, Own>,
-    containers: OrderedMap<ContainerId, Container>,
-    targets: OrderedMap<String, Target>,
+    own: BTreeMap<GroupMember, Own>,
+    containers: BTreeMap<ContainerId, Container>,
+    targets: BTreeMap<String, Target>,
     opened: u64,
     lives: u32,
 }
 
 impl Plan {
     pub(super) fn new(me: ContainerId) -> Plan {
-        let (own, containers, targets) = (OrderedMap::new(), OrderedMap::new(), OrderedMap::new());
+        let (own, containers, targets) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         Plan { me, own, containers, targets, opened: 0, lives: 0 }
     }
 
     /// Who is here, as the other containers are to know it.
     pub(super) fn roster(&self) -> Roster {
         let entry = |(who, own): (&GroupMember, &Own)| ((who.group.clone(), who.member), own.life);
-        Roster(self.own.iter().map(entry).collect_map())
+        Roster(self.own.iter().map(entry).collect())
     }
 
     /// A member has started here.
@@ -258,7 +258,7 @@ impl Plan {
 
     /// Keeps a target for every address of a peer that is neither here nor behind a stream.
     fn aim(&mut self, now: Duration) {
-        let mut wanted = OrderedMap::new();
+        let mut wanted = BTreeMap::new();
         for (who, own) in &self.own {
             for peer in &own.peers {
                 let other = GroupMember { group: who.group.clone(), member: MemberId(peer.member) };

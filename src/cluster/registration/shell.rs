@@ -1,6 +1,6 @@
 //! The shell: a handle for brokers, one owner task, one short task per call.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -13,7 +13,6 @@ use crate::broker::{Members, Upstream};
 use crate::env::mailbox::{self, Receiver, Sender, oneshot};
 use crate::env::sleep_if;
 use crate::env::{Clock, Env, TaskKind, Tasks};
-use crate::ordered::{OrderedMap, Sorting};
 use crate::protocol::ids::{BrokerIdentity, Millis};
 use crate::remoting::{Client, Connection, ConnectionId, Request, Service, Transport};
 
@@ -32,9 +31,9 @@ const MEMBERS_TIMEOUT: Duration = Duration::from_secs(3);
 pub struct Registrar {
     events: Sender<Event>,
     status: watch::Receiver<Vec<NameServerStatus>>,
-    masters: watch::Receiver<OrderedMap<BrokerIdentity, Upstream>>,
-    members: watch::Receiver<OrderedMap<BrokerIdentity, Members>>,
-    seconds: watch::Receiver<OrderedMap<BrokerIdentity, Second>>,
+    masters: watch::Receiver<BTreeMap<BrokerIdentity, Upstream>>,
+    members: watch::Receiver<BTreeMap<BrokerIdentity, Members>>,
+    seconds: watch::Receiver<BTreeMap<BrokerIdentity, Second>>,
     tasks: Tasks,
 }
 
@@ -62,9 +61,9 @@ impl Registrar {
         let mut plan = Plan::default();
         plan.set_name_servers(name_servers, now(&*env.clock));
         let (publish, status) = watch::channel(plan.status());
-        let (publish_masters, masters) = watch::channel(OrderedMap::new());
-        let (publish_members, members) = watch::channel(OrderedMap::new());
-        let (publish_seconds, seconds) = watch::channel(OrderedMap::new());
+        let (publish_masters, masters) = watch::channel(BTreeMap::new());
+        let (publish_members, members) = watch::channel(BTreeMap::new());
+        let (publish_seconds, seconds) = watch::channel(BTreeMap::new());
         let shell = Shell {
             plan,
             clock: Arc::clone(&env.clock),
@@ -129,7 +128,7 @@ impl Registrar {
         let status = self.status.clone();
         Box::new(move || {
             let mut servers = status.borrow().clone();
-            servers.order_by_key(|server| server.reachable != Some(true));
+            servers.sort_by_key(|server| server.reachable != Some(true));
             servers.into_iter().map(|server| server.address).collect()
         })
     }
@@ -143,20 +142,20 @@ impl Registrar {
 
     /// The masters that NameServers named to the slaves of this container, each the newest; they stay when a master goes.
     #[must_use]
-    pub fn masters(&self) -> watch::Receiver<OrderedMap<BrokerIdentity, Upstream>> {
+    pub fn masters(&self) -> watch::Receiver<BTreeMap<BrokerIdentity, Upstream>> {
         self.masters.clone()
     }
 
     /// Who is in the groups of this container's brokers: what the NameServers that answer say together, the last of it while none does.
     /// A broker is missing until one has answered.
     #[must_use]
-    pub fn members(&self) -> watch::Receiver<OrderedMap<BrokerIdentity, Members>> {
+    pub fn members(&self) -> watch::Receiver<BTreeMap<BrokerIdentity, Members>> {
         self.members.clone()
     }
 
     /// The masters of this container that are not served, because another one of their name lives.
     #[must_use]
-    pub fn seconds(&self) -> watch::Receiver<OrderedMap<BrokerIdentity, Second>> {
+    pub fn seconds(&self) -> watch::Receiver<BTreeMap<BrokerIdentity, Second>> {
         self.seconds.clone()
     }
 
@@ -219,9 +218,9 @@ struct Shell {
     settling: Vec<(BrokerIdentity, u64, oneshot::Sender<()>)>,
     leaving: Vec<(Vec<BrokerIdentity>, oneshot::Sender<()>)>,
     publish: watch::Sender<Vec<NameServerStatus>>,
-    publish_masters: watch::Sender<OrderedMap<BrokerIdentity, Upstream>>,
-    publish_members: watch::Sender<OrderedMap<BrokerIdentity, Members>>,
-    publish_seconds: watch::Sender<OrderedMap<BrokerIdentity, Second>>,
+    publish_masters: watch::Sender<BTreeMap<BrokerIdentity, Upstream>>,
+    publish_members: watch::Sender<BTreeMap<BrokerIdentity, Members>>,
+    publish_seconds: watch::Sender<BTreeMap<BrokerIdentity, Second>>,
     tasks: Tasks,
     owner: Arc<str>,
 }

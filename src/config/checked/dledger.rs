@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use crate::config::values::Values;
-use crate::ordered::Sorting;
 
 /// A broker's part in its DLedger group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,7 +84,7 @@ impl Dledger {
         }
         let members = |key| values.list(key).iter().filter_map(|id| member(id)).collect();
         let mut peers: Vec<Peer> = values.list("dLegerPeers").iter().filter_map(|text| Peer::parse(text)).collect();
-        peers.order();
+        peers.sort();
         let election: Vec<u64> =
             values.list("raft.election_timeout_millis").iter().filter_map(|text| text.parse().ok()).collect();
         Some(Dledger {

@@ -13,6 +13,7 @@
 //! - The kernel tells each failure once to whoever asks through one descriptor. So one sync of the file system runs at a time, and
 //!   after a failure there is none any more: every file is synced by itself and learns of its own.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::Path;
@@ -21,7 +22,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use super::Job;
 use crate::env::{DeviceId, Disk, Volume};
-use crate::ordered::OrderedMap;
 
 /// Fewer sync their files side by side: that is as fast, and nobody waits for the pages of others.
 const TOGETHER_MIN: usize = 3;
@@ -32,7 +32,7 @@ pub type Sync = Box<dyn FnOnce(bool) + Send>;
 /// The devices in use.
 #[derive(Default)]
 pub(super) struct Devices {
-    known: Mutex<OrderedMap<DeviceId, Weak<Device>>>,
+    known: Mutex<BTreeMap<DeviceId, Weak<Device>>>,
     synced: Arc<AtomicU64>,
 }
 
@@ -68,7 +68,7 @@ pub struct Device {
 
 #[derive(Default)]
 struct Crowd {
-    waiting: OrderedMap<u64, Sync>,
+    waiting: BTreeMap<u64, Sync>,
     joined: u64,
     /// One sync may stand for many: the file system can, none runs now, and none has failed.
     together: bool,

@@ -4,10 +4,9 @@
 //! all others is next (stride scheduling, Waldspurger and Weihl 1995). A share that was idle begins where the others are: it has saved up
 //! nothing.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::env::DeviceId;
-use crate::ordered::OrderedMap;
 
 /// Nanoseconds of thread time that a job is thought to take until it has run; so many jobs of one share do not begin at one time because none
 /// was charged yet.
@@ -33,9 +32,9 @@ struct Queue<T> {
 /// Jobs that wait, by share.
 #[derive(Debug)]
 pub(super) struct Fair<T> {
-    queues: OrderedMap<ShareId, Queue<T>>,
+    queues: BTreeMap<ShareId, Queue<T>>,
     /// Those with jobs, by their clocks.
-    ready: OrderedMap<(u64, ShareId), ()>,
+    ready: BTreeSet<(u64, ShareId)>,
     /// The clock of the share that was served last.
     now: u64,
     joined: u64,
@@ -45,7 +44,7 @@ pub(super) struct Fair<T> {
 
 impl<T> Fair<T> {
     pub(super) fn new(threads: usize) -> Fair<T> {
-        Fair { queues: OrderedMap::new(), ready: OrderedMap::new(), now: 0, joined: 0, waiting: 0, threads }
+        Fair { queues: BTreeMap::new(), ready: BTreeSet::new(), now: 0, joined: 0, waiting: 0, threads }
     }
 
     pub(super) fn join(&mut self, weight: usize) -> ShareId {
@@ -80,7 +79,7 @@ impl<T> Fair<T> {
         let Some(queue) = self.queues.get_mut(&id) else { return };
         if queue.jobs.is_empty() {
             queue.clock = queue.clock.max(self.now);
-            self.ready.insert((queue.clock, id), ());
+            self.ready.insert((queue.clock, id));
         }
         queue.jobs.push_back(job);
         self.waiting += 1;
@@ -89,7 +88,7 @@ impl<T> Fair<T> {
     /// The next job. Its share is charged a guess, and the truth by [`Fair::ran`].
     pub(super) fn pop(&mut self) -> Option<(ShareId, T)> {
         let may = |(_, id): &&(u64, ShareId)| self.queues.get(id).is_some_and(|queue| self.leaves_a_thread(queue));
-        let (clock, id) = self.ready.keys().find(may).copied()?;
+        let (clock, id) = self.ready.iter().find(may).copied()?;
         let queue = self.queues.get_mut(&id)?;
         let job = queue.jobs.pop_front()?;
         self.waiting -= 1;
@@ -123,7 +122,7 @@ impl<T> Fair<T> {
         self.ready.remove(&(queue.clock, id));
         queue.clock = queue.clock.saturating_add(nanos / queue.weight);
         if !queue.jobs.is_empty() {
-            self.ready.insert((queue.clock, id), ());
+            self.ready.insert((queue.clock, id));
         }
     }
 

@@ -1,12 +1,11 @@
 //! Registration (103) and what it is refused for.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::liveness::MinBrokerChanged;
 use super::{ConnectionId, Group, MASTER, Member, NAME_BYTES_MAX, Queues, Rules, Table};
-use crate::ordered::{OrderedMap, set_of};
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::static_topic::TopicQueueMappingInfo;
 use crate::protocol::body::topic::TopicConfig;
@@ -252,7 +251,7 @@ impl Table {
             cluster: registration.cluster.clone(),
             zone: registration.zone.clone(),
             acting_master,
-            members: OrderedMap::new(),
+            members: BTreeMap::new(),
         });
         let mut changed = group.cluster != registration.cluster
             || group.zone != registration.zone
@@ -329,7 +328,7 @@ impl Table {
 
     /// Removes the broker's topics that are not among these.
     fn keep_topics(&mut self, name: &Arc<str>, topics: &BTreeMap<String, TopicConfig>) {
-        let named = set_of(topics.iter().map(|(key, config)| topic_name(key, config)));
+        let named: BTreeSet<_> = topics.iter().map(|(key, config)| topic_name(key, config)).collect();
         let before = self.queues;
         for (topic, entry) in &mut self.topics {
             if !named.contains(&**topic) && entry.queues.remove(name).is_some() {

@@ -25,11 +25,10 @@ mod topics;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::ordered::OrderedMap;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::static_topic::TopicQueueMappingInfo;
 use crate::protocol::ids::BrokerId;
@@ -91,8 +90,8 @@ pub const NAME_BYTES_MAX: usize = 255;
 #[derive(Clone, Debug, Default)]
 pub struct Table {
     limits: Limits,
-    groups: OrderedMap<Arc<str>, Group>,
-    topics: OrderedMap<Arc<str>, Topic>,
+    groups: BTreeMap<Arc<str>, Group>,
+    topics: BTreeMap<Arc<str>, Topic>,
     /// Members of all groups.
     members: usize,
     /// Pairs of topic and broker name.
@@ -110,7 +109,7 @@ struct Group {
     zone: Option<String>,
     /// The last registrant's `enableActingMaster`.
     acting_master: bool,
-    members: OrderedMap<BrokerId, Member>,
+    members: BTreeMap<BrokerId, Member>,
 }
 
 #[derive(Clone, Debug)]
@@ -129,9 +128,9 @@ struct Member {
 #[derive(Clone, Debug, Default)]
 struct Topic {
     /// By broker name; never empty.
-    queues: OrderedMap<Arc<str>, Queues>,
+    queues: BTreeMap<Arc<str>, Queues>,
     /// Static topics only: by broker name.
-    mappings: OrderedMap<Arc<str>, TopicQueueMappingInfo>,
+    mappings: BTreeMap<Arc<str>, TopicQueueMappingInfo>,
 }
 
 /// A topic's queues on one broker name (Java: `QueueData`).

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use super::{MASTER, Rules, Table, Topic};
-use crate::ordered::CollectMap;
 use crate::protocol::body::route::{BrokerData, QueueData, TopicRouteData};
 use crate::protocol::sys_flag::perm;
 use crate::protocol::topic_name;
@@ -18,7 +17,7 @@ impl Table {
         let mappings = entry.mappings.iter().map(|(name, info)| (name.to_string(), info.clone()));
         let mut route = TopicRouteData {
             order_topic_conf: order_conf.map(str::to_owned),
-            topic_queue_mapping_by_broker: (!entry.mappings.is_empty()).then(|| mappings.collect_map()),
+            topic_queue_mapping_by_broker: (!entry.mappings.is_empty()).then(|| mappings.collect()),
             ..TopicRouteData::default()
         };
         for (name, queues) in &entry.queues {
@@ -42,7 +41,7 @@ impl Table {
     pub(super) fn broker_data(&self, name: &str, acting: bool) -> Option<BrokerData> {
         let group = self.groups.get(name)?;
         let mut broker_addrs: BTreeMap<_, _> =
-            group.members.iter().map(|(id, member)| (id.0, member.address.clone())).collect_map();
+            group.members.iter().map(|(id, member)| (id.0, member.address.clone())).collect();
         if acting
             && group.acting_master
             && !group.has_master()

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Queues, Table, Topic};
-use crate::ordered::{CollectMap, set_of};
 use crate::protocol::body::route::{BrokerData, QueueData};
 use crate::protocol::sys_flag::perm;
 
@@ -55,7 +54,7 @@ impl Table {
     /// All topics (206).
     #[must_use]
     pub fn topic_names(&self) -> BTreeSet<String> {
-        set_of(self.topics.keys().map(ToString::to_string))
+        self.topics.keys().map(ToString::to_string).collect()
     }
 
     /// The topics with queues on a broker of this cluster (224).
@@ -69,7 +68,7 @@ impl Table {
     #[must_use]
     pub fn system_topics(&self) -> (BTreeSet<String>, Option<String>) {
         let names: BTreeSet<String> =
-            set_of(self.groups.iter().flat_map(|(name, group)| [group.cluster.clone(), name.to_string()]));
+            self.groups.iter().flat_map(|(name, group)| [group.cluster.clone(), name.to_string()]).collect();
         let any = self.groups.values().next().and_then(|group| group.members.values().next());
         (names, any.map(|member| member.address.clone()))
     }
@@ -89,7 +88,7 @@ impl Table {
     }
 
     fn topics_where(&self, matches: impl Fn(&Topic) -> bool) -> BTreeSet<String> {
-        set_of(self.topics.iter().filter(|(_, topic)| matches(topic)).map(|(name, _)| name.to_string()))
+        self.topics.iter().filter(|(_, topic)| matches(topic)).map(|(name, _)| name.to_string()).collect()
     }
 
     /// All groups by name, and the names by cluster (106).
@@ -99,11 +98,8 @@ impl Table {
         for (name, group) in &self.groups {
             clusters.entry(group.cluster.clone()).or_default().insert(name.to_string());
         }
-        let brokers = self
-            .groups
-            .keys()
-            .filter_map(|name| Some((name.to_string(), self.broker_data(name, false)?)))
-            .collect_map();
+        let brokers =
+            self.groups.keys().filter_map(|name| Some((name.to_string(), self.broker_data(name, false)?))).collect();
         (brokers, clusters)
     }
 
@@ -159,7 +155,7 @@ impl Table {
     /// The broker names that are closed for writes.
     #[must_use]
     pub fn unwritable(&self) -> BTreeSet<&str> {
-        set_of(self.unwritable.iter().map(|name| &**name))
+        self.unwritable.iter().map(|name| &**name).collect()
     }
 
     /// Whether an operator has closed a broker name for writes.

@@ -12,7 +12,6 @@ use super::expression::{Expression, Order, Place};
 use super::value::{self, Value};
 use super::words::{Word, Words};
 use super::{LENGTH_MAX, NESTING_MAX, SyntaxError};
-use crate::ordered::Sorting;
 
 type Parsed = Result<Expression, SyntaxError>;
 
@@ -222,7 +221,7 @@ impl<'t> Parser<'t> {
             texts.push(self.text()?);
         }
         self.expect(Word::Close, "a comma or ) is expected")?;
-        texts.order();
+        texts.sort();
         texts.dedup();
         match left {
             Expression::Property(property) => Ok(Expression::In { property, texts, not }),

@@ -15,7 +15,6 @@ use super::link::{Job, Link};
 use super::refusal;
 use crate::env::TaskKind;
 use crate::env::mailbox::{self, Sender, oneshot};
-use crate::ordered::Sorting;
 use crate::protocol::body::heartbeat::HeartbeatData;
 use crate::protocol::body::route::TopicRouteData;
 use crate::protocol::codes::{request, response};
@@ -189,7 +188,7 @@ impl Relay {
             _ => refusal(response::SYSTEM_ERROR, error),
         })?;
         let mut brokers: Vec<String> = route.data.broker_datas.iter().map(|data| data.broker_name.clone()).collect();
-        brokers.order();
+        brokers.sort();
         Ok(brokers)
     }
 
@@ -202,7 +201,7 @@ impl Relay {
             topics = consumer.subscription_data_set.iter().map(|subscription| subscription.topic.clone()).collect();
         }
         // A broker that has just the retries may not know a new member yet, so it comes last.
-        topics.order_by(|one, other| other.cmp(one));
+        topics.sort_by(|one, other| other.cmp(one));
         let mut brokers = Vec::new();
         for topic in topics {
             let mut more = self.brokers_of(&topic).await.unwrap_or_default();

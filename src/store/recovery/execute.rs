@@ -23,7 +23,6 @@ use super::mending::{NextNumbers, Verdict};
 use super::plan::{self, Evidence, Plan};
 use super::{Phase, Progress};
 use crate::env::Disk;
-use crate::ordered::Sorting;
 use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::protocol::record::BodyCrc;
 
@@ -375,7 +374,7 @@ impl Recovery<'_> {
         self.shared.set_recovered(end, self.dispatched);
         if !self.shortened.is_empty() {
             self.write_tails(Some(TailsDue::All))?;
-            self.shortened.order_by_key(|queue| queue.serial);
+            self.shortened.sort_by_key(|queue| queue.serial);
             self.shortened.dedup_by_key(|queue| queue.serial);
             for queue in &self.shortened {
                 self.shared.queues.trim(self.disk, queue)?;

@@ -9,6 +9,7 @@
 //!
 //! No CRC covers the number of a record in its queue. One that does not follow is believed when the next record of the queue goes on from it.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use super::super::consume_queue::GAP_UNITS_MAX;
@@ -20,7 +21,6 @@ use super::super::lost;
 use super::super::record::{self, Found};
 use super::super::walk::walk;
 use super::execute::Recovery;
-use crate::ordered::OrderedMap;
 use crate::protocol::ids::{PhysicalOffset, QueueId};
 use crate::protocol::record::{BLANK_SIZE, BodyCrc, RECORD_SIZE_MIN, RecordHead, RecordView};
 use crate::protocol::sys_flag;
@@ -43,7 +43,7 @@ pub(super) enum Verdict {
 }
 
 /// The next number of each queue by records that are read and stay out of the queues, and whether it is sure: one number alone may be the damaged one.
-pub(super) type NextNumbers = OrderedMap<(String, QueueId), (i64, bool)>;
+pub(super) type NextNumbers = BTreeMap<(String, QueueId), (i64, bool)>;
 
 impl Recovery<'_> {
     /// Looks at the number of a record that its group is not known to have committed. Dispatch will believe it later, and a damaged one would

@@ -1,11 +1,11 @@
 //! What the wheel shows of itself.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::slots::Slots;
 use super::unit::Unit;
-use crate::ordered::OrderedMap;
 use crate::protocol::ids::{Millis, Now};
 use crate::protocol::java_hash;
 use crate::store::view::View;
@@ -40,7 +40,7 @@ pub struct Figures {
     /// Of all topics.
     pub all: TopicTimers,
     /// By the hash of the topic, which is all that a unit says of it.
-    topics: OrderedMap<i32, TopicTimers>,
+    topics: BTreeMap<i32, TopicTimers>,
     /// By [`BOUNDS_SECONDS`].
     pub due_within: [i64; BOUNDS_SECONDS.len()],
     /// Records a second that have entered the wheel since the look before.

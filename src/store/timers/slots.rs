@@ -3,6 +3,7 @@
 //! The file is written for Java and never read: it says less than `snapshot.rs`. Java mends it from the last two files of the timer log, so it
 //! is enough to write it when one of them is full, and at a stop.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use bytes::BufMut;
@@ -10,7 +11,6 @@ use bytes::BufMut;
 use super::progress::{Progress, Tick};
 use super::unit::{Place, REACH_SLOTS, Unit};
 use crate::env::{Disk, OpenMode};
-use crate::ordered::OrderedMap;
 use crate::protocol::ids::{Millis, QueueOffset};
 use crate::store::error::Error;
 
@@ -21,7 +21,7 @@ const SLOT_BYTES: i64 = 32;
 const WRITE_BYTES_MAX: usize = 64 << 10;
 
 /// Slots by their time.
-pub(super) type Slots = OrderedMap<Millis, Slot>;
+pub(super) type Slots = BTreeMap<Millis, Slot>;
 
 /// The ends of one chain of units.
 #[derive(Clone, Copy, Debug)]
@@ -51,7 +51,7 @@ impl Slot {
 
 /// The first tick from `from` on with something to do.
 pub(super) fn next_waiting(slots: &Slots, from: Tick, done: &Progress) -> Option<(Tick, Slot)> {
-    let later = slots.after(Some(&from.slot().plus(-1)));
+    let later = slots.range(from.slot()..);
     let mut ticks = later.flat_map(|(time, slot)| [false, true].map(|is_late| (Tick::new(*time, is_late), *slot)));
     ticks.find(|(tick, slot)| *tick >= from && slot.waits(*tick, done))
 }

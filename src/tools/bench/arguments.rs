@@ -9,7 +9,6 @@ use clap::{Args, Subcommand, ValueEnum};
 use super::message::Shape;
 use super::{Error, colocated};
 use crate::config::units::{self, TimeUnit};
-use crate::ordered::Sorting;
 
 /// Java's clients allow no more than this in one message, and brokers refuse it.
 const SIZE_MAX: usize = 4 * 1024 * 1024;
@@ -140,7 +139,7 @@ impl Shared {
     /// All processes of `--server-pid`, each once.
     pub(super) fn server_pids(&self) -> Vec<u32> {
         let mut pids: Vec<u32> = self.server_pid.iter().flat_map(|pids| pids.0.iter().copied()).collect();
-        pids.order();
+        pids.sort();
         pids.dedup();
         pids
     }

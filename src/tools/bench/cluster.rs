@@ -8,7 +8,6 @@ use std::time::Duration;
 use super::Error;
 use super::arguments::Shared;
 use crate::env::{Env, TaskKind, Tasks};
-use crate::ordered::Sorting;
 use crate::protocol::body::heartbeat::{ConsumeFromWhere, ConsumerData, HeartbeatData, ProducerData, SubscriptionData};
 use crate::protocol::body::route::{BrokerData, ClusterInfo, TopicRouteData};
 use crate::protocol::codes::{request, response};
@@ -92,7 +91,7 @@ impl Cluster {
             found.extend(self.each(&new, async |topic| self.queues(shared, topic, access, masters).await).await?);
         }
         let mut found: Vec<Target> = found.into_iter().flatten().collect();
-        found.order_by_key(|target| target.queue);
+        found.sort_by_key(|target| target.queue);
         Ok(found)
     }
 
@@ -344,7 +343,7 @@ fn master(broker: &BrokerData) -> Option<&str> {
 
 fn addresses(targets: &[Target]) -> Vec<Arc<str>> {
     let mut addresses: Vec<Arc<str>> = targets.iter().map(|target| Arc::clone(&target.address)).collect();
-    addresses.order();
+    addresses.sort();
     addresses.dedup();
     addresses
 }
@@ -367,7 +366,7 @@ fn targets(topic: &Arc<str>, route: &TopicRouteData, access: Access) -> Vec<Targ
             queue: QueueId(queue),
         }));
     }
-    targets.order_by(|a, b| (a.queue, &a.broker).cmp(&(b.queue, &b.broker)));
+    targets.sort_by(|a, b| (a.queue, &a.broker).cmp(&(b.queue, &b.broker)));
     targets
 }
 
@@ -381,7 +380,7 @@ pub(super) fn by_broker(targets: &[Target]) -> Vec<Vec<Target>> {
 }
 
 fn unknown_broker(name: &str, namesrv: &str, mut known: Vec<&str>) -> Error {
-    known.order();
+    known.sort();
     let known = if known.is_empty() { "no broker at all".to_owned() } else { known.join(", ") };
     Error::Arguments(format!("--broker {name}: {namesrv} knows {known}"))
 }

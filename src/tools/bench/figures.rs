@@ -1,10 +1,8 @@
 //! Numbers: the middle of several, and how they are shown.
 
-use crate::ordered::Sorting;
-
 /// `None` of nothing.
 pub fn median(mut values: Vec<f64>) -> Option<f64> {
-    values.order_by(f64::total_cmp);
+    values.sort_by(f64::total_cmp);
     let middle = values.len() / 2;
     match values.len() {
         0 => None,

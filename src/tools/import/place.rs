@@ -9,9 +9,10 @@
 //! before the entries stays byte for byte. Besides PHYSICALOFFSET two parts of a record depend on its place: where the half
 //! message of a committed transaction lies, and the CRC that `enabledAppendPropCRC` adds.
 
+use std::collections::BTreeMap;
+
 use bytes::BytesMut;
 
-use crate::ordered::OrderedMap;
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::record::{BLANK_SIZE, RecordView};
 use crate::protocol::sys_flag::{BORN_HOST_V6, STORE_HOST_V6};
@@ -39,7 +40,7 @@ pub(super) struct Placer {
     /// Below it nothing moves.
     unmoved: PhysicalOffset,
     /// Half messages: where they were, and where they are.
-    halves: OrderedMap<PhysicalOffset, PhysicalOffset>,
+    halves: BTreeMap<PhysicalOffset, PhysicalOffset>,
     /// Committed transactions whose half message is not there.
     without_half: u64,
 }
@@ -47,7 +48,7 @@ pub(super) struct Placer {
 impl Placer {
     /// For a log that begins at `start`.
     pub(super) fn new(start: PhysicalOffset, segment_bytes: i64) -> Placer {
-        Placer { segment_bytes, end: start, unmoved: start, halves: OrderedMap::new(), without_half: 0 }
+        Placer { segment_bytes, end: start, unmoved: start, halves: BTreeMap::new(), without_half: 0 }
     }
 
     /// The end of the new log.

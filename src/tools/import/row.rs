@@ -6,7 +6,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::env::{Disk, File};
-use crate::ordered::Sorting;
 use crate::protocol::ids::PhysicalOffset;
 use crate::store::Error;
 use crate::store::layout;
@@ -33,7 +32,7 @@ impl Row {
                 }
             }
         }
-        found.order_by_key(|(base, _, _)| *base);
+        found.sort_by_key(|(base, _, _)| *base);
         found.pop_if(|(_, _, len)| *len == 0);
         let file_bytes = found.first().map_or(0, |(_, _, len)| *len);
         if let Some((_, path, actual)) = found.iter().find(|(_, _, len)| *len != file_bytes || *len == 0) {

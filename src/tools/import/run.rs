@@ -16,7 +16,6 @@ use super::target::{Output, Target};
 use super::walk::{self, End};
 use crate::config::Outside;
 use crate::env::Disk;
-use crate::ordered::Sorting;
 use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::store::Options;
@@ -258,7 +257,7 @@ fn unknown(account: &Account, known: &[String]) -> Vec<String> {
     if !known.is_empty() {
         let is_unknown = |topic: &&str| !known.iter().any(|known| known == topic);
         unknown.extend(account.topics().filter(is_unknown).map(str::to_owned));
-        unknown.order();
+        unknown.sort();
     }
     unknown
 }

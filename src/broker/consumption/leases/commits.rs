@@ -7,16 +7,17 @@
 //! note the cursors that have moved -> their records are appended -> the log is safe up to its end -> commit what was noted
 //! ```
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use super::{Cursor, GroupQueue, Leases, RevivePlace};
 use crate::broker::consumption::offsets::ConsumerOffsets;
-use crate::ordered::OrderedMap;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueOffset};
 
 /// What is committed together.
 #[derive(Debug)]
 pub struct Round {
     /// The offset of each group that has moved.
-    pub positions: OrderedMap<GroupQueue, QueueOffset>,
+    pub positions: BTreeMap<GroupQueue, QueueOffset>,
     /// From where on the revive topic is needed then.
     pub floors: Vec<RevivePlace>,
     /// The end of the log with its records; known once they are appended.
@@ -27,7 +28,7 @@ pub struct Round {
 /// The rounds of a broker, one at a time.
 #[derive(Debug, Default)]
 pub struct Commits {
-    moved: OrderedMap<GroupQueue, ()>,
+    moved: BTreeSet<GroupQueue>,
     /// The oldest message that was copied since the last round began.
     copied_from: Option<PhysicalOffset>,
     round: Option<Round>,
@@ -40,8 +41,8 @@ impl Commits {
     pub fn moved(&mut self, now: Millis, queue: &GroupQueue, cursor: &mut Cursor, offsets: &mut ConsumerOffsets) {
         let is_safe = !cursor.relies_on_log() && self.done >= cursor.safe_in_round;
         let is_committed = is_safe && commit(now, queue, cursor.position(), cursor, offsets);
-        if !is_committed && !self.moved.contains_key(queue) {
-            self.moved.insert(queue.clone(), ());
+        if !is_committed && !self.moved.contains(queue) {
+            self.moved.insert(queue.clone());
         }
     }
 
@@ -86,7 +87,7 @@ impl Commits {
     pub fn begin(&mut self, leases: &Leases, floors: Vec<RevivePlace>) {
         let copied_from = self.needed_from();
         let mut positions = self.round.take().map(|round| round.positions).unwrap_or_default();
-        let moved = std::mem::take(&mut self.moved).into_keys();
+        let moved = std::mem::take(&mut self.moved).into_iter();
         positions.extend(moved.filter_map(|queue| leases.cursor(&queue).map(|cursor| (queue, cursor.position()))));
         self.round = Some(Round { positions, floors, end: None, copied_from });
         self.copied_from = None;

@@ -10,7 +10,6 @@ use std::sync::Arc;
 
 use super::{Checkpoint, GroupQueue, Lease, Phase, Stamp};
 use crate::broker::consumption::offsets::TopicGroup;
-use crate::ordered::Sorting;
 use crate::protocol::body::pop::{CheckpointExtras, ReviveBody};
 use crate::protocol::ids::{Millis, Now, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::json::{self, JsonError};
@@ -262,7 +261,7 @@ fn checkpoint_of(stamp: Stamp, body: ReviveBody<'_>, record: &RecordView<'_>, no
         copy: extras.copies.get(index).copied().flatten().map(QueueOffset),
     });
     let mut leases: smallvec::SmallVec<[Lease; 1]> = leases.collect();
-    leases.order_by_key(|lease| lease.offset);
+    leases.sort_by_key(|lease| lease.offset);
     leases.dedup_by_key(|lease| lease.offset);
     let visible_at = now.wall.plus(stamp.left(now.wall));
     // The acks of one whose timer was late are later still.

@@ -1,13 +1,11 @@
 //! All checkpoints of a broker, found by message, by time, by their place in the log and by attempt.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{Checkpoint, CheckpointId, GroupQueue, Lease, Phase, RevivePlace, Stamp};
 use crate::broker::consumption::offsets::{QueueOffsets, TopicGroup};
-use crate::ordered::OrderedMap;
 use crate::protocol::ids::{Moment, QueueId, QueueOffset};
-
-type Set<K> = OrderedMap<K, ()>;
 
 /// Where a group stands in a queue.
 #[derive(Debug, Default)]
@@ -18,9 +16,9 @@ pub struct Cursor {
     pub committed: Option<QueueOffset>,
     /// Messages went to the retry topic, and are safe there when so many rounds of commits are done.
     pub(super) safe_in_round: u64,
-    leases: OrderedMap<QueueOffset, CheckpointId>,
-    pinned: Set<QueueOffset>,
-    visible: Set<QueueOffset>,
+    leases: BTreeMap<QueueOffset, CheckpointId>,
+    pinned: BTreeSet<QueueOffset>,
+    visible: BTreeSet<QueueOffset>,
     /// Ordered leases that are hidden.
     blocking: usize,
 }
@@ -39,12 +37,12 @@ impl Cursor {
 
     /// Those that the next pop gets again.
     pub fn visible(&self) -> impl Iterator<Item = QueueOffset> {
-        self.visible.keys().copied()
+        self.visible.iter().copied()
     }
 
     /// Those that hold the committed offset back.
     pub fn pinned(&self) -> impl Iterator<Item = QueueOffset> {
-        self.pinned.keys().copied()
+        self.pinned.iter().copied()
     }
 
     /// Whether an ordered pop has to wait.
@@ -60,18 +58,18 @@ impl Cursor {
 
     /// What may be committed once the log of now is safe.
     pub(super) fn position(&self) -> QueueOffset {
-        let before = self.committed.map(|committed| QueueOffset(committed.0.saturating_sub(1)));
-        self.pinned.after(before.as_ref()).next().map_or(self.next, |(offset, ())| self.next.min(*offset))
+        let from = self.committed.unwrap_or(QueueOffset(i64::MIN));
+        self.pinned.range(from..).next().map_or(self.next, |offset| self.next.min(*offset))
     }
 
     fn add(&mut self, offset: QueueOffset, id: CheckpointId, checkpoint: &Checkpoint) {
         let before = self.leases.insert(offset, id);
         debug_assert!(before.is_none(), "a message has one lease");
         if checkpoint.pins {
-            self.pinned.insert(offset, ());
+            self.pinned.insert(offset);
         }
         if checkpoint.phase == Phase::Visible {
-            self.visible.insert(offset, ());
+            self.visible.insert(offset);
         } else if checkpoint.stamp.is_ordered {
             self.blocking += 1;
         }
@@ -80,7 +78,7 @@ impl Cursor {
     fn remove(&mut self, offset: QueueOffset, checkpoint: &Checkpoint) {
         self.leases.remove(&offset);
         self.pinned.remove(&offset);
-        if self.visible.remove(&offset).is_none() && checkpoint.stamp.is_ordered {
+        if !self.visible.remove(&offset) && checkpoint.stamp.is_ordered {
             self.blocking -= 1;
         }
     }
@@ -100,12 +98,12 @@ pub struct InFlight {
 /// The table.
 #[derive(Debug, Default)]
 pub struct Leases {
-    cursors: OrderedMap<GroupQueue, Cursor>,
-    checkpoints: OrderedMap<CheckpointId, Box<Checkpoint>>,
-    hidden: Set<(Moment, CheckpointId)>,
-    expired: Set<CheckpointId>,
-    anchors: Set<(RevivePlace, CheckpointId)>,
-    attempts: Set<(Arc<str>, CheckpointId)>,
+    cursors: BTreeMap<GroupQueue, Cursor>,
+    checkpoints: BTreeMap<CheckpointId, Box<Checkpoint>>,
+    hidden: BTreeSet<(Moment, CheckpointId)>,
+    expired: BTreeSet<CheckpointId>,
+    anchors: BTreeSet<(RevivePlace, CheckpointId)>,
+    attempts: BTreeSet<(Arc<str>, CheckpointId)>,
     /// Ids begin with 1, so the default is before all of them.
     last_id: u64,
 }
@@ -124,13 +122,13 @@ impl Leases {
 
     /// All of them.
     #[must_use]
-    pub fn cursors(&self) -> &OrderedMap<GroupQueue, Cursor> {
+    pub fn cursors(&self) -> &BTreeMap<GroupQueue, Cursor> {
         &self.cursors
     }
 
     /// Of the queues that a group pops: not those in which it has `committed` something else since.
     #[must_use]
-    pub fn in_flight(&self, pair: &TopicGroup, committed: Option<&QueueOffsets>) -> OrderedMap<QueueId, InFlight> {
+    pub fn in_flight(&self, pair: &TopicGroup, committed: Option<&QueueOffsets>) -> BTreeMap<QueueId, InFlight> {
         let own = self.cursors_of(pair);
         let popped =
             own.filter(|(queue, cursor)| committed.and_then(|all| all.get(&queue.id)) == cursor.committed.as_ref());
@@ -150,7 +148,7 @@ impl Leases {
 
     fn cursors_of<'a>(&'a self, pair: &'a TopicGroup) -> impl Iterator<Item = (&'a GroupQueue, &'a Cursor)> {
         let before = GroupQueue { pair: pair.clone(), id: QueueId(-1) };
-        self.cursors.after(Some(&before)).take_while(move |(queue, _)| queue.pair == *pair)
+        self.cursors.range(before..).take_while(move |(queue, _)| queue.pair == *pair)
     }
 
     /// Forgets one without leases.
@@ -161,7 +159,7 @@ impl Leases {
 
     /// All checkpoints, the oldest first.
     #[must_use]
-    pub fn checkpoints(&self) -> &OrderedMap<CheckpointId, Box<Checkpoint>> {
+    pub fn checkpoints(&self) -> &BTreeMap<CheckpointId, Box<Checkpoint>> {
         &self.checkpoints
     }
 
@@ -181,27 +179,26 @@ impl Leases {
 
     /// What pops with this `attemptId` have got.
     pub fn of_attempt<'a>(&'a self, attempt: &'a Arc<str>) -> impl Iterator<Item = (CheckpointId, &'a Checkpoint)> {
-        let from = self.attempts.after(Some(&(Arc::clone(attempt), CheckpointId::default())));
-        from.take_while(move |((other, _), ())| other == attempt)
-            .filter_map(|((_, id), ())| Some((*id, self.get(*id)?)))
+        let from = self.attempts.range((Arc::clone(attempt), CheckpointId::default())..);
+        from.take_while(move |(other, _)| other == attempt).filter_map(|(_, id)| Some((*id, self.get(*id)?)))
     }
 
     /// The hidden checkpoint whose time is over first.
     #[must_use]
     pub fn first_hidden(&self) -> Option<(Moment, CheckpointId)> {
-        self.hidden.keys().next().copied()
+        self.hidden.first().copied()
     }
 
     /// Those that wait to be copied to their retry topics.
     pub fn expired(&self) -> impl Iterator<Item = CheckpointId> {
-        self.expired.keys().copied()
+        self.expired.iter().copied()
     }
 
     /// The checkpoint that needs most of a queue of the revive topic, and from where on.
     #[must_use]
     pub fn first_anchored(&self, queue: QueueId) -> Option<(QueueOffset, CheckpointId)> {
         let before = ((queue, QueueOffset(i64::MIN)), CheckpointId::default());
-        let (((found, offset), id), ()) = self.anchors.after(Some(&before)).next()?;
+        let ((found, offset), id) = self.anchors.range(before..).next()?;
         (*found == queue).then_some((*offset, *id))
     }
 
@@ -244,12 +241,12 @@ impl Leases {
         let cursor = self.cursor_mut(&checkpoint.stamp.queue);
         checkpoint.leases.iter().for_each(|lease| cursor.add(lease.offset, id, &checkpoint));
         match checkpoint.phase {
-            Phase::Hidden(until) => self.hidden.insert((until, id), ()),
-            Phase::Expired => self.expired.insert(id, ()),
-            Phase::Visible => None,
+            Phase::Hidden(until) => self.hidden.insert((until, id)),
+            Phase::Expired => self.expired.insert(id),
+            Phase::Visible => false,
         };
-        self.anchors.extend(checkpoint.anchors().map(|place| ((place, id), ())));
-        self.attempts.extend(checkpoint.attempt.clone().map(|attempt| ((attempt, id), ())));
+        self.anchors.extend(checkpoint.anchors().map(|place| (place, id)));
+        self.attempts.extend(checkpoint.attempt.clone().map(|attempt| (attempt, id)));
         self.checkpoints.insert(id, checkpoint);
     }
 
@@ -260,7 +257,7 @@ impl Leases {
         match checkpoint.phase {
             Phase::Hidden(until) => self.hidden.remove(&(until, id)),
             Phase::Expired => self.expired.remove(&id),
-            Phase::Visible => None,
+            Phase::Visible => false,
         };
         for place in checkpoint.anchors() {
             self.anchors.remove(&(place, id));

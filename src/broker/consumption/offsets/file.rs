@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{ConsumerOffsets, OffsetTable, TopicGroup, entries};
 use crate::broker::consumption::rewinds::Rewinds;
-use crate::ordered::CollectMap;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::{json, topic_name};
@@ -86,7 +85,7 @@ impl ConsumerOffsets {
     pub fn is_younger_than(&self, other: &ConsumerOffsets) -> bool {
         // Java counts from 0 again in a new file.
         let version = |table: &ConsumerOffsets| (table.version.timestamp, table.version.counter);
-        let further = |((key, queue), ()): ((TopicGroup, QueueId), ())| {
+        let further = |(key, queue): (TopicGroup, QueueId)| {
             let offset = |table: &ConsumerOffsets| table.committed.get(&key)?.get(&queue).copied();
             Some(offset(self)?.cmp(&offset(other)?) as i64)
         };
@@ -121,8 +120,8 @@ pub fn table_to_file(table: &OffsetTable) -> BTreeMap<String, BTreeMap<String, i
     table
         .iter()
         .map(|(key, queues)| {
-            let queues = queues.iter().map(|(queue, offset)| (queue.to_string(), offset.0)).collect_map();
+            let queues = queues.iter().map(|(queue, offset)| (queue.to_string(), offset.0)).collect();
             (key.to_string(), queues)
         })
-        .collect_map()
+        .collect()
 }

@@ -12,12 +12,13 @@ mod file;
 mod tests;
 
 use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 use super::rewinds::Rewinds;
 use crate::broker::changes::Changes;
-use crate::ordered::OrderedMap;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::lite;
@@ -65,10 +66,10 @@ impl fmt::Display for TopicGroup {
 }
 
 /// Offsets of one topic and group, by queue.
-pub type QueueOffsets = OrderedMap<QueueId, QueueOffset>;
+pub type QueueOffsets = BTreeMap<QueueId, QueueOffset>;
 
 /// Offsets of many groups.
-pub type OffsetTable = OrderedMap<TopicGroup, QueueOffsets>;
+pub type OffsetTable = BTreeMap<TopicGroup, QueueOffsets>;
 
 /// A record of a group's log says so of a queue in which the consumers have no offset any more.
 const GONE: QueueOffset = QueueOffset(-1);
@@ -79,11 +80,11 @@ pub const PAIRS_MAX: usize = 1_000_000;
 /// All consumer offsets of a broker.
 #[derive(Debug, Default)]
 pub struct ConsumerOffsets {
-    committed: OrderedMap<TopicGroup, QueueOffsets>,
+    committed: BTreeMap<TopicGroup, QueueOffsets>,
     /// Offsets up to which messages were handed out, for the in-flight figures.
-    pulled: OrderedMap<TopicGroup, QueueOffsets>,
+    pulled: BTreeMap<TopicGroup, QueueOffsets>,
     /// Resets by an operator that the client has not followed yet; commits are ignored until it has.
-    reset: OrderedMap<TopicGroup, QueueOffsets>,
+    reset: BTreeMap<TopicGroup, QueueOffsets>,
     /// On a slave, the pairs that the master had when it was last asked.
     masters: Vec<TopicGroup>,
     /// Outside of a DLedger group, whose log says what is newer.
@@ -98,7 +99,7 @@ pub struct ConsumerOffsets {
     /// In a DLedger group, everything that its log says before is in this table.
     position: Option<PhysicalOffset>,
     /// At the leader of such a group, what its log does not say yet.
-    unlogged: Option<OrderedMap<(TopicGroup, QueueId), ()>>,
+    unlogged: Option<BTreeSet<(TopicGroup, QueueId)>>,
 }
 
 /// Commits between two versions (Java: `consumerOffsetUpdateVersionStep`).
@@ -143,7 +144,7 @@ impl ConsumerOffsets {
         if before != Some(offset)
             && let Some(unlogged) = &mut self.unlogged
         {
-            unlogged.insert((TopicGroup::key(topic, group), queue), ());
+            unlogged.insert((TopicGroup::key(topic, group), queue));
         }
         if before > Some(offset) {
             self.rewound(now, [TopicGroup::key(topic, group)]);
@@ -189,7 +190,7 @@ impl ConsumerOffsets {
         let before = self.committed.entry(key.clone()).or_default().insert(queue, offset);
         self.pulled.remove(&key);
         if let Some(unlogged) = &mut self.unlogged {
-            unlogged.insert((key.clone(), queue), ());
+            unlogged.insert((key.clone(), queue));
         }
         if before > Some(offset) {
             self.rewound(now, [key]);
@@ -231,7 +232,7 @@ impl ConsumerOffsets {
         &'a self,
         after: Option<&TopicGroup>,
     ) -> impl Iterator<Item = (&'a TopicGroup, &'a QueueOffsets, Option<&'a QueueOffsets>)> {
-        let pairs = self.committed.after(after);
+        let pairs = self.committed.range((after.map_or(Unbounded, Excluded), Unbounded));
         pairs.map(|(pair, offsets)| (pair, offsets, self.pulled.get(pair)))
     }
 
@@ -258,7 +259,7 @@ impl ConsumerOffsets {
         if let Some(offsets) = self.committed.get(&TopicGroup::key(topic, from)).cloned() {
             let key = TopicGroup::key(topic, to);
             if let Some(unlogged) = &mut self.unlogged {
-                unlogged.extend(offsets.keys().map(|queue| ((key.clone(), *queue), ())));
+                unlogged.extend(offsets.keys().map(|queue| (key.clone(), *queue)));
             }
             if self.committed.insert(key.clone(), offsets).is_some() {
                 self.rewound(now, [key]);
@@ -287,9 +288,9 @@ impl ConsumerOffsets {
     /// Forgets the pairs that are not to be kept.
     pub fn retain(&mut self, now: Millis, keep: impl Fn(&TopicGroup) -> bool) {
         if let Some(unlogged) = &mut self.unlogged {
-            unlogged.extend(entries(&self.committed).filter(|((key, _), ())| !keep(key)));
+            unlogged.extend(entries(&self.committed).filter(|(key, _)| !keep(key)));
         }
-        let gone: Vec<_> = self.committed.extract(|key, _| !keep(key)).into_iter().map(|(key, _)| key).collect();
+        let gone: Vec<_> = self.committed.extract_if(.., |key, _| !keep(key)).map(|(key, _)| key).collect();
         if !gone.is_empty() {
             self.rewound(now, gone);
         }
@@ -331,7 +332,7 @@ impl ConsumerOffsets {
         const NUMBERS: usize = 32;
         let (mut table, mut taken) = (OffsetTable::new(), 0);
         while taken < bytes
-            && let Some(((key, queue), ())) = self.unlogged.as_mut().and_then(OrderedMap::pop_first)
+            && let Some((key, queue)) = self.unlogged.as_mut().and_then(BTreeSet::pop_first)
         {
             let offset = self.committed.get(&key).and_then(|queues| queues.get(&queue)).copied();
             taken += key.topic.len() + key.group.len() + NUMBERS;
@@ -378,6 +379,6 @@ impl ConsumerOffsets {
     }
 }
 
-fn entries(table: &OffsetTable) -> impl Iterator<Item = ((TopicGroup, QueueId), ())> {
-    table.iter().flat_map(|(key, queues)| queues.keys().map(|queue| ((key.clone(), *queue), ())))
+fn entries(table: &OffsetTable) -> impl Iterator<Item = (TopicGroup, QueueId)> {
+    table.iter().flat_map(|(key, queues)| queues.keys().map(|queue| (key.clone(), *queue)))
 }

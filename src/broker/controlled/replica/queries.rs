@@ -6,7 +6,6 @@ use super::{Replica, Slave, Stage};
 use crate::broker::controlled::master::{Master, Phase};
 use crate::broker::controlled::{Ids, ReplicaRole, ReplicaStatus, WHOLE_SET};
 use crate::broker::upstream::Upstream;
-use crate::ordered::Sorting;
 use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset};
 use crate::protocol::raft::Term;
 use crate::replication::ack::NotEnough;
@@ -122,7 +121,7 @@ impl Replica {
             Some(master) => master.set.agreed().iter().copied().chain(self.id()).collect(),
             None => self.assignment.iter().flat_map(|told| &told.set.sync_state_set).copied().map(BrokerId).collect(),
         };
-        sync_state_set.order();
+        sync_state_set.sort();
         let role = match self.stage {
             Stage::Slave(_) if self.mode.is_learner => ReplicaRole::Learner,
             Stage::Slave(_) => ReplicaRole::Slave,

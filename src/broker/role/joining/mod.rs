@@ -21,11 +21,10 @@
 //! slaves which have acknowledged it: were they to follow at once, they would be cut back, and what producers were told is stored
 //! would be gone. So it follows them first. Java has no such step: there the logs differ from then on.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::slaves::Slaves;
 use crate::broker::group::Members;
-use crate::ordered::OrderedMap;
 use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset};
 
 /// A failed attempt is made again after this long.
@@ -126,7 +125,7 @@ pub struct Joining {
     own: BrokerId,
     awaited: Awaited,
     /// Slaves that have come by themselves, and where they take requests.
-    greeted: OrderedMap<BrokerId, String>,
+    greeted: BTreeMap<BrokerId, String>,
     /// Until when it waits for slaves that nobody names.
     until: Option<Moment>,
     /// Members whose log is not longer.
@@ -147,9 +146,9 @@ pub struct Joining {
     failed: BTreeSet<BrokerId>,
     failed_last: Option<BrokerId>,
     /// How often in a row the log of a member did not grow.
-    stalls: OrderedMap<BrokerId, u32>,
+    stalls: BTreeMap<BrokerId, u32>,
     /// How often each was told to step back.
-    step_backs: OrderedMap<BrokerId, u32>,
+    step_backs: BTreeMap<BrokerId, u32>,
 }
 
 impl Joining {
@@ -159,7 +158,7 @@ impl Joining {
         Joining {
             own,
             awaited,
-            greeted: OrderedMap::new(),
+            greeted: BTreeMap::new(),
             until: None,
             compared: BTreeSet::new(),
             leading: None,
@@ -172,8 +171,8 @@ impl Joining {
             failure: None,
             failed: BTreeSet::new(),
             failed_last: None,
-            stalls: OrderedMap::new(),
-            step_backs: OrderedMap::new(),
+            stalls: BTreeMap::new(),
+            step_backs: BTreeMap::new(),
         }
     }
 

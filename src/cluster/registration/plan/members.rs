@@ -1,9 +1,9 @@
 //! Who is in a group: what each NameServer said last, and what they say together.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::broker::Members;
-use crate::ordered::OrderedMap;
 
 /// One NameServer asked for one group again and again (Java: `syncBrokerMemberGroup`).
 #[derive(Debug)]
@@ -66,7 +66,7 @@ impl Poll {
 /// NameServers know one id under two addresses the first counts, until both have heard of the newer one.
 pub(super) fn union<'a>(answers: impl Iterator<Item = &'a Members>) -> Option<Members> {
     answers.fold(None, |union: Option<Members>, Members(members)| {
-        let mut together: OrderedMap<_, _> = union.map(|Members(known)| known).unwrap_or_default();
+        let mut together: BTreeMap<_, _> = union.map(|Members(known)| known).unwrap_or_default();
         for (id, address) in members {
             together.entry(*id).or_insert_with(|| address.clone());
         }

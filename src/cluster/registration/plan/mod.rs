@@ -16,6 +16,7 @@
 mod enrolment;
 mod members;
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -23,7 +24,6 @@ use self::enrolment::Enrolment;
 use super::calls::EncodedBody;
 use super::{Membership, NameServerStatus, Registration, Second};
 use crate::broker::{Members, Upstream};
-use crate::ordered::OrderedMap;
 use crate::protocol::ids::{BrokerIdentity, Millis};
 
 /// Both clocks.
@@ -102,14 +102,14 @@ pub(super) enum Note {
 /// All NameServers and brokers.
 #[derive(Debug, Default)]
 pub(super) struct Plan {
-    servers: OrderedMap<String, Server>,
-    brokers: OrderedMap<BrokerIdentity, Broker>,
+    servers: BTreeMap<String, Server>,
+    brokers: BTreeMap<BrokerIdentity, Broker>,
     /// What NameServers said last about the masters of slaves; kept when a master goes.
-    masters: OrderedMap<BrokerIdentity, Upstream>,
+    masters: BTreeMap<BrokerIdentity, Upstream>,
     /// Who is in the groups, as the NameServers that answer say together; kept while none answers.
-    members: OrderedMap<BrokerIdentity, Members>,
+    members: BTreeMap<BrokerIdentity, Members>,
     /// Masters that a NameServer refused because another one of their name lives.
-    seconds: OrderedMap<BrokerIdentity, Second>,
+    seconds: BTreeMap<BrokerIdentity, Second>,
     /// Counts updates of all brokers, so that a broker which comes back never repeats a revision.
     updates: u64,
 }
@@ -142,7 +142,7 @@ impl Broker {
 
 #[derive(Debug, Default)]
 struct Server {
-    enrolments: OrderedMap<BrokerIdentity, Enrolment>,
+    enrolments: BTreeMap<BrokerIdentity, Enrolment>,
     health: Health,
 }
 
@@ -382,17 +382,17 @@ impl Plan {
     }
 
     /// The newest answers that named the master of a slave.
-    pub fn masters(&self) -> &OrderedMap<BrokerIdentity, Upstream> {
+    pub fn masters(&self) -> &BTreeMap<BrokerIdentity, Upstream> {
         &self.masters
     }
 
     /// Masters whose place another one has, until they are removed.
-    pub fn seconds(&self) -> &OrderedMap<BrokerIdentity, Second> {
+    pub fn seconds(&self) -> &BTreeMap<BrokerIdentity, Second> {
         &self.seconds
     }
 
     /// Who is in the groups of brokers with `enableSlaveActingMaster`.
-    pub fn members(&self) -> &OrderedMap<BrokerIdentity, Members> {
+    pub fn members(&self) -> &BTreeMap<BrokerIdentity, Members> {
         &self.members
     }
 

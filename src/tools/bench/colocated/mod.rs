@@ -31,7 +31,6 @@ use super::arguments::seconds;
 use super::machine::{self, Machine};
 use super::run::{date, print};
 use crate::env::{Env, raise_file_limit};
-use crate::ordered::Sorting;
 use brokers::{Kind, Ports, java_class_path};
 use outcome::{Report, Sample};
 use trial::Trial;
@@ -82,8 +81,8 @@ pub(super) async fn run(arguments: &Arguments, env: &Env) -> Result<(), Error> {
         let duration = Duration::from_millis(300);
         arguments = Arguments { rounds: 1, duration, rates: vec![200], hosts: vec![3], ..arguments };
     }
-    arguments.rates.order();
-    arguments.hosts.order();
+    arguments.rates.sort();
+    arguments.hosts.sort();
     if let Some(folder) = &arguments.output {
         check_output(env, folder)?;
     }

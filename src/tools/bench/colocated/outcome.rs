@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use super::brokers::Kind;
-use crate::ordered::Sorting;
 use crate::tools::bench::figures::median;
 use crate::tools::bench::machine::Machine;
 
@@ -131,7 +130,7 @@ impl Report {
     pub(super) fn steps(&self, is_wanted: impl Fn(Step) -> bool) -> Vec<Step> {
         let mut steps: Vec<Step> =
             self.samples.iter().map(|sample| sample.step).filter(|step| is_wanted(*step)).collect();
-        steps.order();
+        steps.sort();
         steps.dedup();
         steps
     }
