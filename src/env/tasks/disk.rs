@@ -1,25 +1,23 @@
-//! Threads that a disk holds up.
+//! Protection against a hung disk.
 //!
-//! ```text
-//! threads of the runtime   run tasks; appends are made on them: microseconds as a rule, and less than a hop to another thread
-//! one in reserve           sleeps, and looks ten times a second whether an append has not come back (reserve.rs)
-//!                            └ one has not: the reserve runs tasks, and who appends now hands the other tasks of his thread on first
-//! ```
+//! Appends run on the runtime's worker threads, because they normally take microseconds, which is less than a hop to
+//! the I/O pool. A spare worker (`reserve.rs`) checks ten times a second whether an append has hung. If one has, the
+//! spare worker starts running tasks, and further appends use `block_in_place`. A hung disk therefore stalls its own
+//! brokers, and the others for a fifth of a second at most, however many threads it blocks.
 //!
-//! So a disk that hangs holds up its own brokers, and those of others for a fifth of a second at most, however many threads it keeps. To hand
-//! tasks on whenever half of the threads append cost four brokers up to a quarter of their CPU, and so did a third thread that runs tasks on two
-//! processors.
+//! Two simpler designs cost up to a quarter more CPU: `block_in_place` whenever half of the workers append, and a third
+//! active worker on two cores.
+//!
+//! [`give_up_last_woken`] relies on how tokio's LIFO slot works. The tests of this file fail if an upgrade changes that.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use super::crew::LOOK;
 use super::turns::{keeps_a_task, keeps_no_task, nanos, wake_spent};
 
-/// While an append takes longer, others miss its thread.
-const SLOW_NANOS: u64 = 10_000_000;
-/// For so long after one the next may be slow too.
-const WARY_NANOS: u64 = 1_000_000_000;
+/// How often the spare worker checks for a hung append.
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// An append that takes longer may never come back.
 const HANGS_AFTER_NANOS: u64 = 50_000_000;
 /// Looks after which somebody should know: on a busy machine an append may just wait for a processor.
@@ -32,7 +30,6 @@ pub(super) struct Waiting {
     began: Mutex<Vec<u64>>,
     /// Some of it hangs, or nobody looks whether it does.
     hangs: AtomicBool,
-    slow_until: AtomicU64,
     /// There is a thread in reserve.
     is_prepared: AtomicBool,
 }
@@ -71,7 +68,7 @@ impl Waiting {
                     "a disk hangs: an append has not come back; a thread in reserve serves the others meanwhile"
                 );
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
         }
         if looks >= TOLD_AFTER {
             tracing::info!("no disk hangs any more");
@@ -83,10 +80,6 @@ impl Waiting {
         let hangs = self.is_any_late();
         self.hangs.store(hangs, Ordering::Relaxed);
         hangs
-    }
-
-    pub(super) fn was_slow(&self) -> bool {
-        nanos() < self.slow_until.load(Ordering::Relaxed)
     }
 
     fn is_any_late(&self) -> bool {
@@ -115,10 +108,6 @@ struct Here<'a> {
 
 impl Drop for Here<'_> {
     fn drop(&mut self) {
-        let now = nanos();
-        if now.saturating_sub(self.began) > SLOW_NANOS {
-            self.waiting.slow_until.store(now + WARY_NANOS, Ordering::Relaxed);
-        }
         let mut under_way = self.waiting.began();
         // Another one of the same nanosecond is as good.
         if let Some(place) = under_way.iter().position(|began| *began == self.began) {
@@ -130,7 +119,6 @@ impl Drop for Here<'_> {
 #[cfg(test)]
 mod tests {
     use std::sync::{Arc, Barrier, mpsc};
-    use std::time::Duration;
 
     use super::super::{TaskKind, Tasks};
     use super::*;

@@ -1,9 +1,8 @@
 //! Tasks of the shared runtime, each with a kind and an owner.
 //!
 //! Tasks of brokers take turns (`turns.rs`), so that their brokers share the threads by weight (`fair.rs`). A disk that hangs keeps its
-//! own brokers' tasks waiting, not those of others (`disk.rs`). Threads that the load does not need rest (`crew.rs`, `reserve.rs`).
+//! own brokers' tasks waiting, not those of others (`disk.rs`, `reserve.rs`).
 
-mod crew;
 mod disk;
 mod fair;
 mod reserve;
@@ -153,10 +152,10 @@ impl Tasks {
         self.waiting.run(false, work)
     }
 
-    /// Keeps one thread of the runtime in reserve for when a disk hangs, and lets others rest while one is enough, as long as the runtime lives. It
-    /// needs one more than are to run tasks; once for a runtime.
+    /// Keeps one worker thread as a spare for when a disk hangs, as long as the runtime lives. Call it once per runtime,
+    /// which needs one more worker than are to run tasks.
     pub fn keep_reserve(&self) {
-        reserve::keep(Arc::clone(&self.waiting), reserve::process_cpu);
+        reserve::keep(Arc::clone(&self.waiting));
     }
 
     /// Starts a task; a panic in it is caught, logged and returned to whoever joins it.
