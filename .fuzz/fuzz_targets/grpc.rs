@@ -28,7 +28,7 @@ fn masked(bytes: &[u8], piece: usize) -> Vec<u8> {
 fuzz_target!(|bytes: &[u8]| {
     assert_eq!(masked(bytes, 3), masked(bytes, usize::MAX));
     let mut sifted = bytes.to_vec();
-    let kept = Mask::default().sift(&mut sifted, &mut Heads::default(), &mut |ping| ping[9] % 2 == 0);
+    let kept = Mask::default().sift(&mut sifted, &mut Heads::default());
     assert!(kept <= bytes.len() && (kept == 0) == bytes.is_empty());
     assert_eq!(messages(bytes, 3), messages(bytes, usize::MAX));
     assert!(frames::fields(bytes, 1).map(<[u8]>::len).sum::<usize>() <= bytes.len());

@@ -4,13 +4,11 @@
 //! No length on the wire changes. Decoded, the value is no longer than before, so HPACK's table keeps all that the client thinks it has.
 
 use super::head::Heads;
-use super::pings::{self, Ping};
 use super::sieve::{self, HEAD_BYTES, HEADERS, PADDED, PRIORITY, PRIORITY_BYTES};
 
 // RFC 9113.
 const PREFACE_BYTES: usize = 24;
 const CONTINUATION: u8 = 9;
-const END_HEADERS: u8 = 0x04;
 
 const NAME: &[u8] = b":authority";
 
@@ -52,18 +50,13 @@ impl Default for Mask {
 }
 
 impl Mask {
-    /// As [`Mask::apply`], and headers are taken out, those that are read into `heads`, as are the pings that somebody `holds`.
-    /// Returns how many bytes are left.
-    pub fn sift(&mut self, bytes: &mut [u8], heads: &mut Heads, holds: &mut dyn FnMut(&Ping) -> bool) -> usize {
+    /// Like [`Mask::apply`], but also removes headers, and stores those that the Proxy reads in `heads`. Returns how many
+    /// bytes are left, which is never 0 unless `bytes` is empty.
+    pub fn sift(&mut self, bytes: &mut [u8], heads: &mut Heads) -> usize {
         let (mut read, mut kept) = (0, 0);
         while let rest @ [_, ..] = &mut bytes[read..] {
             let piece = rest.len().min(if self.left > 0 { self.left } else { HEAD_BYTES - self.filled });
-            let sifted = match rest.first_chunk().filter(|_| self.is_between_frames() && rest.starts_with(&pings::HEAD))
-            {
-                Some(ping) if holds(ping) => Some((ping.len(), 0)),
-                _ if self.left == 0 && self.filled == 0 => sieve::sift(rest, heads),
-                _ => None,
-            };
+            let sifted = if self.left == 0 && self.filled == 0 { sieve::sift(rest, heads) } else { None };
             let (before, after) = sifted.unwrap_or((piece, piece));
             self.apply(&mut rest[..after]);
             if kept < read {
@@ -72,13 +65,6 @@ impl Mask {
             (read, kept) = (read + before, kept + after);
         }
         kept
-    }
-
-    /// Whether any frame may come next.
-    #[must_use]
-    pub fn is_between_frames(&self) -> bool {
-        let [_, _, _, kind, flags, ..] = self.head;
-        self.left == 0 && self.filled == 0 && (!matches!(kind, HEADERS | CONTINUATION) || flags & END_HEADERS != 0)
     }
 
     /// Takes the next bytes of the connection.

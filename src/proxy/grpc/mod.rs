@@ -4,7 +4,7 @@
 //! port: accepts, a task for each connection --> methods: its calls, in that task --> service, health, reflection
 //! wakes: which stay within it                   call: head, messages, trailers      frames: bytes <-> messages, pure
 //! authority: a header that h2 would refuse      sieve: headers that need not pass h2  head: those that are read
-//! wire: few reads and writes                    pings: those that come too often
+//! wire: few reads and writes
 //! ```
 //!
 //! Invariants: nothing is allocated by a length that a client has only announced; what waits to be read or written is on its connection's
@@ -16,7 +16,6 @@ pub mod frames;
 pub mod head;
 mod health;
 mod methods;
-mod pings;
 mod port;
 mod reflection;
 mod sieve;

@@ -1,7 +1,7 @@
 //! The socket under `h2`, which by itself reads a few KiB at a time and writes each long frame and each answer to a ping alone.
 //!
 //! ```text
-//! socket --one read--> sieve, mask, pings --> h2 --> all that one poll of the task writes --one write--> socket
+//! socket --one read--> sieve, mask --> h2 --> all that one poll of the task writes --one write--> socket
 //! ```
 
 use std::cell::{Cell, RefCell};
@@ -16,7 +16,6 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::authority::Mask;
 use super::head::{Head, Heads};
-use super::pings::Pings;
 use crate::env::Stream;
 use crate::proxy::locked;
 
@@ -38,7 +37,6 @@ struct Ends {
     stream: Stream,
     mask: Mask,
     heads: Heads,
-    pings: Pings,
     /// What `h2` had no room for.
     unread: Bytes,
     unwritten: BytesMut,
@@ -50,8 +48,8 @@ struct Ends {
 
 impl Wire {
     pub(super) fn new(stream: Stream) -> Wire {
-        let (mask, heads, pings, unread, unwritten, is_corked, is_stalled) = Default::default();
-        Wire(Arc::new(Mutex::new(Ends { stream, mask, heads, pings, unread, unwritten, is_corked, is_stalled })))
+        let (mask, heads, unread, unwritten, is_corked, is_stalled) = Default::default();
+        Wire(Arc::new(Mutex::new(Ends { stream, mask, heads, unread, unwritten, is_corked, is_stalled })))
     }
 
     /// The headers of a new stream that `h2` has not seen.
@@ -92,25 +90,6 @@ impl Ends {
         }
         Poll::Ready(Ok(()))
     }
-
-    /// Reads until something is left for `h2`, or the client has closed.
-    fn poll_burst(&mut self, context: &mut Context<'_>, burst: &mut [u8]) -> Poll<io::Result<usize>> {
-        loop {
-            if self.mask.is_between_frames()
-                && let Some(ping) = self.pings.due(context)
-            {
-                burst[..ping.len()].copy_from_slice(&ping);
-                return Poll::Ready(Ok(ping.len()));
-            }
-            let mut read = ReadBuf::new(burst);
-            ready!(Pin::new(&mut self.stream).poll_read(context, &mut read))?;
-            let read = read.filled_mut();
-            let kept = self.mask.sift(read, &mut self.heads, &mut |ping| self.pings.holds(ping));
-            if kept > 0 || read.is_empty() {
-                return Poll::Ready(Ok(kept));
-            }
-        }
-    }
 }
 
 impl AsyncRead for Wire {
@@ -122,7 +101,9 @@ impl AsyncRead for Wire {
             return Poll::Ready(Ok(()));
         }
         BURST.with_borrow_mut(|burst| {
-            let kept = ready!(ends.poll_burst(context, burst))?;
+            let mut read = ReadBuf::new(burst);
+            ready!(Pin::new(&mut ends.stream).poll_read(context, &mut read))?;
+            let kept = ends.mask.sift(read.filled_mut(), &mut ends.heads);
             let (given, left) = burst[..kept].split_at(kept.min(buffer.remaining()));
             buffer.put_slice(given);
             ends.unread = Bytes::copy_from_slice(left);

@@ -1,6 +1,7 @@
 //! What one client can take, and what that leaves to the others.
 
 use mqcontainer::proxy::api::*;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::client::*;
 use super::*;
@@ -18,6 +19,32 @@ async fn pings_that_follow_each_other_are_all_answered() {
     for _ in 0..4 {
         tokio::time::timeout(crate::support::DEADLINE, pings.ping(h2::Ping::opaque())).await.unwrap().unwrap();
     }
+}
+
+/// The frame after the pings is never completed, as in a slow upload, so a postponed ping would never be answered.
+#[tokio::test]
+async fn pings_are_answered_in_the_middle_of_an_upload() {
+    const SETTINGS: u8 = 4;
+    const PING: u8 = 6;
+    let frame = |kind: u8, payload: &[u8]| [&[0, 0, payload.len() as u8, kind, 0, 0, 0, 0, 0], payload].concat();
+    let cluster = Cluster::with_topic("NORMAL", "").await;
+    let mut socket = tokio::net::TcpStream::connect(cluster.client("c").await.address).await.unwrap();
+    let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
+    let unfinished = frame(SETTINGS, &[0; 60])[..20].to_vec();
+    let sent = [preface, frame(SETTINGS, &[]), frame(PING, &[1; 8]), frame(PING, &[2; 8]), unfinished];
+    socket.write_all(&sent.concat()).await.unwrap();
+    let answered = async {
+        let mut pongs = Vec::new();
+        while pongs.len() < 2 {
+            let mut header = [0; 9];
+            socket.read_exact(&mut header).await.unwrap();
+            let mut payload = vec![0; header[2].into()];
+            socket.read_exact(&mut payload).await.unwrap();
+            pongs.extend((header[3] == PING).then_some(payload));
+        }
+        pongs
+    };
+    assert_eq!(tokio::time::timeout(crate::support::DEADLINE, answered).await.unwrap(), [[1; 8], [2; 8]]);
 }
 
 #[tokio::test]

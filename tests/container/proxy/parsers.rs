@@ -38,7 +38,7 @@ fn frame(kind: u8, flags: u8, payload: &[u8]) -> Vec<u8> {
 fn sifted<'b>(reads: impl IntoIterator<Item = &'b [u8]>) -> Vec<u8> {
     let mut mask = Mask::default();
     let reads = reads.into_iter().map(<[u8]>::to_vec).flat_map(|mut read| {
-        let kept = mask.sift(&mut read, &mut Heads::default(), &mut |_| false);
+        let kept = mask.sift(&mut read, &mut Heads::default());
         assert_eq!(kept == 0, read.is_empty(), "nothing would be the end of the connection");
         read.into_iter().take(kept)
     });
@@ -58,20 +58,6 @@ fn an_authority_may_go_on_in_a_further_frame() {
     assert_eq!(sifted([&block(b"\x41\x84ab", b"cd\x83")[..]]), block(b"\x41\x04xx", b"xx\x83"));
 }
 
-#[test]
-fn a_ping_is_held_only_where_one_may_stand() {
-    let ping = [&[0, 0, 8, 6, 0, 0, 0, 0, 0][..], &[7; 8]].concat();
-    let check = |before: Vec<u8>, is_held: bool| {
-        let mut read = [vec![1; 24], before, ping.clone()].concat();
-        let kept = Mask::default().sift(&mut read, &mut Heads::default(), &mut |_| true);
-        assert_eq!(kept, read.len() - if is_held { ping.len() } else { 0 });
-    };
-    check(frame(1, 4, b"\x83"), true);
-    check(frame(0, 0, &ping), true);
-    check(frame(1, 0, b"\x83"), false);
-    check(frame(0, 0, &ping)[..9].to_vec(), false);
-}
-
 /// The headers of a call on this stream, whose client has the stream's number for its id.
 fn head_on(stream: u8) -> Vec<u8> {
     let id = format!("\x00\x0ex-mq-client-id\x03{stream:03}");
@@ -87,7 +73,7 @@ fn a_header_either_waits_for_its_own_stream_or_stays() {
     mask.apply(&mut [1; 24]);
     let mut is_read = |heads: &mut Heads, stream| {
         let mut read = head_on(stream);
-        let kept = mask.sift(&mut read, heads, &mut |_| false);
+        let kept = mask.sift(&mut read, heads);
         assert!(kept == 10 || read == head_on(stream));
         kept == 10
     };
