@@ -34,7 +34,7 @@ impl<'a> Receipt<'a> {
         let invalid = |reason: String| Error::Refused(Code::InvalidReceiptHandle, reason);
         let (handle, rest) = Handle::parse_with_rest(text).map_err(|error| invalid(error.to_string()))?;
         let mut fields = rest.ok_or_else(|| invalid(format!("the receipt {text:?} has no offset")))?;
-        let place = PhysicalOffset(fields.number().unwrap_or(-1));
+        let place = PhysicalOffset(fields.next().and_then(|place| place.parse().ok()).unwrap_or(-1));
         Ok(Receipt { handle, place, is_renewed: fields.next() == Some(RENEWED) })
     }
 

@@ -102,27 +102,29 @@ impl<'a> Handle<'a> {
     }
 
     /// The same with the fields behind the eighth; none when there is no eighth.
-    pub(crate) fn parse_with_rest(text: &'a str) -> Result<(Handle<'a>, Option<Fields<'a>>), ReceiptError> {
-        let (mut fields, mut has_eighth) = (Fields(Some(text)), false);
+    pub(crate) fn parse_with_rest(
+        text: &'a str,
+    ) -> Result<(Handle<'a>, Option<impl Iterator<Item = &'a str>>), ReceiptError> {
+        let (mut fields, mut eighth) = (text.split(' '), None);
         let mut read = || {
-            let start = QueueOffset(fields.number()?);
+            let start = QueueOffset(fields.next()?.parse().ok()?);
             Some(Handle {
                 start,
-                pop_time: Millis(fields.number()?),
-                invisible_time: fields.number()?,
-                revive_queue: QueueId(fields.number()?.try_into().ok()?),
+                pop_time: Millis(fields.next()?.parse().ok()?),
+                invisible_time: fields.next()?.parse().ok()?,
+                revive_queue: QueueId(fields.next()?.parse().ok()?),
                 source: Source::of_flag(fields.next()?)?,
                 broker_name: fields.next()?,
-                queue: QueueId(fields.number()?.try_into().ok()?),
+                queue: QueueId(fields.next()?.parse().ok()?),
                 offset: {
-                    has_eighth = fields.0.is_some();
-                    if has_eighth { QueueOffset(fields.number()?) } else { start }
+                    eighth = fields.next();
+                    eighth.map_or(Some(start), |offset| offset.parse().ok().map(QueueOffset))?
                 },
             })
         };
         let expected = "start offset, pop time, invisible time, revive queue, retry flag, broker, queue and offset";
         let handle = read().ok_or_else(|| ReceiptError::new("the handle", text, expected))?;
-        Ok((handle, has_eighth.then_some(fields)))
+        Ok((handle, eighth.map(|_| fields)))
     }
 
     /// As `to_string`, with room for a Proxy's fields: it writes two for each message.
@@ -157,64 +159,8 @@ impl<'a> Handle<'a> {
     }
 }
 
-/// What is left of a text with blanks between its fields.
-pub(crate) struct Fields<'a>(Option<&'a str>);
-
-impl Fields<'_> {
-    /// The next field as `parse` reads it. Plain digits take one pass, as Proxy and broker each read a handle for every message.
-    pub(crate) fn number(&mut self) -> Option<i64> {
-        /// So many never overflow.
-        const DIGITS_MAX: usize = 18;
-        let text = self.0?;
-        let mut sum = 0;
-        for (at, byte) in text.bytes().take(DIGITS_MAX).enumerate() {
-            match byte {
-                b'0'..=b'9' => sum = 10 * sum + i64::from(byte - b'0'),
-                b' ' if at > 0 => {
-                    self.0 = Some(&text[at + 1..]);
-                    return Some(sum);
-                }
-                _ => break,
-            }
-        }
-        self.next()?.parse().ok()
-    }
-}
-
-impl<'a> Iterator for Fields<'a> {
-    type Item = &'a str;
-
-    fn next(&mut self) -> Option<&'a str> {
-        let text = self.0?;
-        let end = text.bytes().position(|byte| byte == b' ').unwrap_or(text.len());
-        self.0 = text.get(end + 1..);
-        Some(&text[..end])
-    }
-}
-
 impl fmt::Display for Handle<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-
-    use super::*;
-
-    proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..Default::default() })]
-        #[test]
-        fn fields_are_what_split_and_parse_make(parts in prop::collection::vec("[0-9]{0,21}|[-+0-9aé]{0,4}", 1..6)) {
-            let text = parts.join(" ");
-            prop_assert!(Fields(Some(&text)).eq(&parts));
-            let mut fields = Fields(Some(&text));
-            for part in parts {
-                prop_assert_eq!(fields.number(), part.parse().ok());
-            }
-            prop_assert_eq!(fields.next(), None);
-        }
     }
 }

@@ -84,15 +84,6 @@ pub fn append(message: &impl Message, out: &mut Vec<u8>) {
     message.encode_raw(out);
 }
 
-/// The same for a message whose only field, `number`, is `inner`. That is not moved, and measured once less.
-pub fn append_as_field(number: u32, inner: &impl Message, out: &mut Vec<u8>) {
-    let begin = out.len();
-    out.extend_from_slice(&[0; HEAD]);
-    prost::encoding::message::encode(number, inner, out);
-    let length = (out.len() - begin - HEAD) as u32;
-    out[begin + 1..begin + HEAD].copy_from_slice(&length.to_be_bytes());
-}
-
 /// The contents of the fields `number` of an encoded message that are texts, bytes or messages, as far as it can be read.
 pub fn fields(mut message: &[u8], number: u32) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {

@@ -1,8 +1,7 @@
 //! From a broker's record to what a client gets.
 
-use std::fmt::Write;
+use std::collections::BTreeMap;
 use std::io::Read;
-use std::net::SocketAddr;
 
 use bytes::Bytes;
 
@@ -19,40 +18,25 @@ const INFLATED_MAX: u64 = 16 << 20;
 
 /// The message of `record`, which lies in `answer`, without a receipt, for a client in that language.
 pub(in crate::proxy) fn delivered(record: &RecordView<'_>, answer: &Bytes, topic: Resource, language: u8) -> Message {
-    let mut message = Message { topic: Some(topic), ..Message::default() };
-    refill(&mut message, record, answer, language);
-    message
-}
-
-/// The same in the memory of the message before it, of which only the topic stays.
-pub(in crate::proxy) fn refill(message: &mut Message, record: &RecordView<'_>, answer: &Bytes, language: u8) {
     let (body, encoding) = body_of(record, answer);
-    let system = message.system_properties.get_or_insert_default();
-    let emptied = |text: &mut String| {
-        text.clear();
-        std::mem::take(text)
-    };
-    let checksum = system.body_digest.as_mut().map(|digest| emptied(&mut digest.checksum)).unwrap_or_default();
-    *system = SystemProperties {
-        body_digest: Some(digest(&body, language, checksum)),
+    let mut system = SystemProperties {
+        body_digest: Some(digest(&body, language)),
         body_encoding: encoding.into(),
         born_timestamp: Some(record.born_timestamp.into()),
         store_timestamp: Some(record.store_timestamp.into()),
-        store_host: host_text(record.store_host, emptied(&mut system.store_host)),
+        store_host: record.store_host.to_string(),
         queue_id: record.queue_id.0,
         queue_offset: Some(record.queue_offset.0),
         delivery_attempt: Some(record.reconsume_times.saturating_add(1)),
-        message_id: emptied(&mut system.message_id),
-        born_host: emptied(&mut system.born_host),
         ..SystemProperties::default()
     };
-    message.user_properties.clear();
+    let mut user_properties = BTreeMap::new();
     let mut typing = Typing::default();
     for (name, value) in properties::iter(&record.properties_text()) {
         typing.see(name, value);
-        take_property(system, name, value);
+        take_property(&mut system, name, value);
         if !is_reserved(name) {
-            message.user_properties.insert(name.to_owned(), value.to_owned());
+            user_properties.insert(name.to_owned(), value.to_owned());
         }
     }
     system.message_type = typing.kind().into();
@@ -62,7 +46,7 @@ pub(in crate::proxy) fn refill(message: &mut Message, record: &RecordView<'_>, a
     if system.born_host.is_empty() {
         system.born_host = record.born_host.ip().to_string();
     }
-    message.body = body;
+    Message { topic: Some(topic), user_properties, system_properties: Some(system), body }
 }
 
 /// The id that the producer gave a message, or else its place.
@@ -71,32 +55,21 @@ pub(in crate::proxy) fn id_of(record: &RecordView<'_>) -> String {
 }
 
 /// A CRC costs both ends far less, but each language writes it in its own way, and some clients drop what does not match.
-fn digest(body: &[u8], language: u8, mut checksum: String) -> Digest {
-    let (kind, _never_fails) = match language {
-        language::JAVA | language::GO => (DigestType::Crc32, write!(checksum, "{:X}", crc32fast::hash(body))),
-        _ => (DigestType::Md5, write!(checksum, "{:032X}", u128::from_be_bytes(md5::compute(body).0))),
+fn digest(body: &[u8], language: u8) -> Digest {
+    let (kind, checksum) = match language {
+        language::JAVA | language::GO => (DigestType::Crc32, format!("{:X}", crc32fast::hash(body))),
+        _ => (DigestType::Md5, format!("{:032X}", u128::from_be_bytes(md5::compute(body).0))),
     };
     Digest { r#type: kind.into(), checksum }
-}
-
-/// As `to_string`, without the machinery of format strings for the usual kind.
-fn host_text(host: SocketAddr, mut text: String) -> String {
-    let SocketAddr::V4(host) = host else { return host.to_string() };
-    let mut digits = itoa::Buffer::new();
-    for (octet, after) in host.ip().octets().into_iter().zip(['.', '.', '.', ':']) {
-        text.push_str(digits.format(octet));
-        text.push(after);
-    }
-    text + digits.format(host.port())
 }
 
 fn take_property(system: &mut SystemProperties, name: &str, value: &str) {
     let text = || value.to_owned();
     match name {
-        key::UNIQ_KEY => value.clone_into(&mut system.message_id),
+        key::UNIQ_KEY => system.message_id = text(),
         key::TAGS => system.tag = Some(text()),
         key::KEYS => system.keys = value.split_terminator(key::KEY_SEPARATOR).map(str::to_owned).collect(),
-        key::BORN_HOST => value.clone_into(&mut system.born_host),
+        key::BORN_HOST => system.born_host = text(),
         key::SHARDING_KEY => system.message_group = Some(text()),
         key::LITE_TOPIC => system.lite_topic = Some(text()),
         key::TRACE_CONTEXT => system.trace_context = Some(text()),
@@ -126,46 +99,12 @@ fn body_of(record: &RecordView<'_>, answer: &Bytes) -> (Bytes, Encoding) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::ids::{PhysicalOffset, QueueId};
-    use crate::protocol::record::{self, BodyCrc, NewRecord};
 
     #[test]
     fn a_crc_is_written_as_javas_client_compares_it() {
         let crc = |checksum: &str| Digest { r#type: DigestType::Crc32.into(), checksum: checksum.to_owned() };
-        let digest = |body, language| digest(body, language, String::new());
         assert_eq!(digest(b"a", language::JAVA), crc("E8B7BE43"));
         assert_eq!(digest(b"c", language::JAVA), crc("6B9DF6F"), "without zeros in front");
         assert_eq!(digest(b"c", language::CPP).r#type(), DigestType::Md5);
-    }
-
-    #[test]
-    fn nothing_of_a_message_stays_in_the_next() {
-        let host = SocketAddr::from(([10, 0, 0, 1], 10911));
-        let stored = |pairs: &[(&str, &str)], body: &[u8]| {
-            let properties = properties::from_pairs(pairs.iter().copied());
-            let new = NewRecord {
-                topic: "T",
-                queue_id: QueueId(0),
-                flag: 0,
-                sys_flag: 0,
-                born_timestamp: Millis(1),
-                born_host: host,
-                store_host: host,
-                reconsume_times: 0,
-                prepared_transaction_offset: PhysicalOffset(0),
-                body,
-                properties: properties.as_bytes(),
-            };
-            let mut out = bytes::BytesMut::new();
-            record::encode(&new, &mut out).unwrap();
-            out.freeze()
-        };
-        let names = [key::UNIQ_KEY, key::TAGS, key::KEYS, key::BORN_HOST, key::SHARDING_KEY, key::PRIORITY, "own"];
-        let mut message = Message { topic: Some("T".into()), ..Message::default() };
-        for answer in [stored(&names.map(|name| (name, "7")), b"rich"), stored(&[], b"bare")] {
-            let record = RecordView::parse(&answer, BodyCrc::Trust).unwrap();
-            refill(&mut message, &record, &answer, language::JAVA);
-            assert_eq!(message, delivered(&record, &answer, "T".into(), language::JAVA));
-        }
     }
 }

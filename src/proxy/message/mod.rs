@@ -9,7 +9,7 @@
 mod delivered;
 mod sent;
 
-pub(super) use delivered::{delivered, id_of, refill};
+pub(super) use delivered::{delivered, id_of};
 pub(super) use sent::{Sent, check_lite_topic};
 
 use super::api::MessageType;

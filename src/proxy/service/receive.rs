@@ -45,9 +45,6 @@ const UNREAD_MAX: usize = 16 << 20;
 /// Nor for a push consumer that holds so many messages; clients stop at 1,024 by default.
 const LEASES_MAX: usize = 65_536;
 
-/// Where a `ReceiveMessageResponse` has its message.
-const MESSAGE_FIELD: u32 = 2;
-
 /// A request that has passed its checks.
 struct Poll<'a> {
     caller: &'a Caller,
@@ -280,9 +277,8 @@ impl<'a> Poll<'a> {
             (Vec::with_capacity(body.len() + 256 * taken.len()), self.caller.peer.responses.charge());
         append(Content::Status(Code::Ok.into()), &mut out);
         let (mut count, mut why_none) = (0, nothing());
-        let mut message = api::Message { topic: Some(self.topic.clone()), ..api::Message::default() };
         for (record, delivery) in taken {
-            message::refill(&mut message, record, body, self.caller.language);
+            let mut message = message::delivered(record, body, self.topic.clone(), self.caller.language);
             let system = message.system_properties.get_or_insert_default();
             system.receipt_handle = Some(delivery.receipt.text());
             system.invisible_duration = Some(api::Duration::of_millis(delivery.receipt.handle.invisible_time));
@@ -294,7 +290,7 @@ impl<'a> Poll<'a> {
             if self.auto_renew && !self.session.lease(delivery, carrier, shared.steady()) {
                 break;
             }
-            frames::append_as_field(MESSAGE_FIELD, &message, &mut out);
+            append(Content::Message(message), &mut out);
             count += 1;
         }
         append(Content::DeliveryTimestamp(shared.wall().into()), &mut out);
