@@ -55,7 +55,7 @@ pub async fn write(client: &Peer, broker: &str) -> Outcome<()> {
         let command = send_command(TOPIC, Some(&properties), Bytes::from(body(number)));
         client.call(broker, command).await?;
     }
-    // Level 2 is due after years: it waits in every release.
+    // Level 2 is due after 1,000 days.
     client.call(broker, send_command(TOPIC, Some("DELAY\u{1}2\u{2}"), Bytes::from_static(b"much later"))).await?;
 
     let mut command = Command { code: request::UPDATE_CONSUMER_OFFSET, ..Command::default() };
@@ -90,6 +90,12 @@ pub async fn check_messages(client: &Peer, broker: &str) -> Outcome<()> {
     .encode(&mut command.ext);
     let found = client.call(broker, command).await?.body.to_bytes();
     assert!(found.windows(8).any(|part| part == b"order 7 "), "message 7 by its key at {broker}");
+    Ok(())
+}
+
+/// The message with a delay level arrives; for a store that is more than 1,000 days old.
+pub async fn check_delayed(client: &Peer, broker: &str) -> Outcome<()> {
+    assert_eq!(client.pull_all(broker, TOPIC, MESSAGES + 1).await?[MESSAGES..], ["much later"], "at {broker}");
     Ok(())
 }
 

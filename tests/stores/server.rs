@@ -1,36 +1,63 @@
-//! The program with the brokers of some of the folders.
+//! Containers on the stores: a process that writes them, and one inside the test that opens them at a chosen date.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use std::sync::Arc;
+use std::time::Duration;
 
+use mqcontainer::env::{Clock, Env, SystemClock};
+use mqcontainer::protocol::record::{BodyCrc, records};
 use tempfile::TempDir;
 
 use crate::support::process::Process;
-use crate::support::{Outcome, Peer, configuration, free_port};
+use crate::support::{Outcome, PATIENT, Peer, Running, configuration, free_port};
 
-/// Folders of stores that a test may change.
-pub struct Folders(TempDir);
+/// The directories of one format version.
+const STORES: [&str; 7] = ["master", "slave", "n0", "n1", "n2", "controller", "replica"];
+
+/// Files of a few kilobytes, so that there are several of each kind. Messages never expire, and transactions are
+/// checked only in stores that are more than an hour old.
+const SETTINGS: &str = r#"
+mappedFileSizeCommitLog = 16384
+mappedFileSizeConsumeQueue = 400
+mappedFileSizeTimerLog = 4096
+maxHashSlotNum = 50
+maxIndexNum = 100
+fileReservedTime = 1000000
+messageDelayLevel = "1s 1000d"
+slaveReadEnable = true
+recallMessageEnable = true
+flushConsumerOffsetInterval = 100
+transactionTimeOut = "1h"
+transactionCheckInterval = 200
+transactionCheckMax = 100000
+"#;
+
+/// A copy of the stores of one version, which a test may change.
+pub struct Folders {
+    folder: TempDir,
+    /// When the stores were written, in milliseconds since 1970.
+    written: i64,
+}
 
 impl Folders {
-    pub fn new() -> Outcome<Folders> {
-        Ok(Folders(tempfile::tempdir()?))
-    }
-
     pub fn copy(version: &Path) -> Outcome<Folders> {
-        let folders = Folders::new()?;
-        copy(version, folders.0.path())?;
-        Ok(folders)
+        let folder = tempfile::tempdir()?;
+        copy(version, folder.path())?;
+        let log = fs::read(version.join("master/commitlog/00000000000000000000"))?;
+        let first = records(&log, BodyCrc::Check).next().ok_or("the master's log is empty")??;
+        Ok(Folders { folder, written: first.store_timestamp.0 })
     }
+}
 
-    /// Puts the stores at `target`, without what belongs to a running process only.
-    pub fn keep(&self, target: &Path) -> Outcome<()> {
-        for name in ["master", "slave", "n0", "n1", "n2"] {
-            copy(&self.0.path().join(name), &target.join(name))?;
-        }
-        Ok(())
+/// Copies the stores that a [`Writer`] has left in `folder` to `target`.
+pub fn keep(folder: &Path, target: &Path) -> Outcome<()> {
+    for name in STORES {
+        copy(&folder.join(name), &target.join(name))?;
     }
+    Ok(())
 }
 
 fn copy(from: &Path, to: &Path) -> Outcome<()> {
@@ -40,68 +67,110 @@ fn copy(from: &Path, to: &Path) -> Outcome<()> {
         let target = to.join(entry.file_name());
         if entry.file_type()?.is_dir() {
             copy(&entry.path(), &target)?;
-        } else {
+        } else if entry.file_name() != "timerwheel" {
+            // `timerwheel` is a sparse file of 37 MiB that only Java reads.
             fs::copy(entry.path(), target)?;
         }
     }
     Ok(())
 }
 
-/// A running container with a NameServer.
+/// Where clients reach the broker of each store.
+type Addresses = BTreeMap<&'static str, String>;
+
+/// The configuration tables for these stores, on free ports.
+fn tables(folder: &Path, names: &[&'static str]) -> (String, Addresses) {
+    let ports: BTreeMap<&str, u16> = STORES.into_iter().map(|name| (name, free_port())).collect();
+    let members = ["n0", "n1", "n2"].map(|name| format!("{name}-127.0.0.1:{}", ports[name] + 1)).join(";");
+    let controller = format!("127.0.0.1:{}", ports["controller"]);
+    let table = |name: &&str| {
+        let (port, store) = (ports[*name], folder.join(name).display().to_string());
+        let role = match *name {
+            "controller" => {
+                return format!(
+                    "[controller]\ncontrollerDLegerPeers = \"n0-{controller}\"\ncontrollerStorePath = \"{store}\"\n"
+                );
+            }
+            "master" => "brokerName = \"pair\"\nbrokerRole = \"SYNC_MASTER\"\ninSyncReplicas = 1\n".to_owned(),
+            "slave" => "brokerName = \"pair\"\nbrokerRole = \"SLAVE\"\nbrokerId = 1\n".to_owned(),
+            "replica" => {
+                format!("brokerName = \"controlled\"\nenableControllerMode = true\ncontrollerAddr = \"{controller}\"\n")
+            }
+            _ => format!(
+                "brokerName = \"group\"\nenableDLegerCommitLog = true\ndLegerSelfId = \"{name}\"\n\
+                 dLegerPeers = \"{members}\"\nraft.election_timeout_millis = [2500, 3500]\n"
+            ),
+        };
+        format!("[[broker]]\n{role}listenPort = {port}\nstorePathRootDir = \"{store}\"\n{SETTINGS}{PATIENT}")
+    };
+    let addresses = names.iter().map(|name| (*name, format!("127.0.0.1:{}", ports[name]))).collect();
+    (names.iter().map(table).collect(), addresses)
+}
+
+/// A wall clock that starts at a given time.
+struct StartingAt(i64, SystemClock);
+
+impl Clock for StartingAt {
+    fn now_millis(&self) -> i64 {
+        self.0 + i64::try_from(self.monotonic().as_millis()).unwrap()
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.1.monotonic()
+    }
+}
+
+/// A container of this build, with a NameServer.
 pub struct Server {
-    process: Process,
-    admin: String,
-    pub namesrv: String,
-    /// Where clients reach each broker.
-    pub addresses: BTreeMap<&'static str, String>,
+    pub running: Running,
+    pub addresses: Addresses,
+    written: i64,
 }
 
 impl Server {
-    /// Waits until its brokers have opened their stores; a group may still elect its leader.
-    pub fn start(folders: &Folders, names: &[&'static str]) -> Outcome<Server> {
-        let ports: BTreeMap<&str, u16> =
-            ["master", "slave", "n0", "n1", "n2"].into_iter().map(|name| (name, free_port())).collect();
-        let folder = folders.0.path();
-        let members = ["n0", "n1", "n2"].map(|name| format!("{name}-127.0.0.1:{}", ports[name] + 1)).join(";");
-        let table = |name: &&str| {
-            let role = match *name {
-                "master" => "brokerName = \"pair\"\nbrokerRole = \"SYNC_MASTER\"\ninSyncReplicas = 1\n".to_owned(),
-                "slave" => "brokerName = \"pair\"\nbrokerRole = \"SLAVE\"\nbrokerId = 1\n".to_owned(),
-                _ => format!(
-                    "brokerName = \"group\"\nenableDLegerCommitLog = true\ndLegerSelfId = \"{name}\"\n\
-                     dLegerPeers = \"{members}\"\nraft.election_timeout_millis = [2500, 3500]\n"
-                ),
-            };
-            format!(
-                "[[broker]]\n{role}listenPort = {}\nstorePathRootDir = \"{}\"\n{SMALL}",
-                ports[*name],
-                folder.join(name).display()
-            )
-        };
-        let tables: String = names.iter().map(table).collect();
+    /// Opens these stores as if `age` had passed since they were written. A group may still have to elect its leader.
+    pub async fn open(Folders { folder, written }: Folders, names: &[&'static str], age: Duration) -> Outcome<Server> {
+        let (tables, addresses) = tables(folder.path(), names);
+        let clock = Arc::new(StartingAt(written + i64::try_from(age.as_millis())?, SystemClock::new()));
+        let running = Running::start_in(folder, &tables, |env| Env { clock, ..env }).await?;
+        Ok(Server { running, addresses, written })
+    }
+
+    pub fn namesrv(&self) -> &str {
+        &self.running.namesrv
+    }
+
+    pub async fn stop(self) -> Folders {
+        Folders { folder: self.running.stop().await, written: self.written }
+    }
+}
+
+/// The program that `WRITER` names, or this build, with all stores and a NameServer.
+pub struct Writer {
+    process: Process,
+    admin: String,
+    pub namesrv: String,
+    pub addresses: Addresses,
+}
+
+impl Writer {
+    pub fn start(folder: &Path) -> Outcome<Writer> {
+        let (tables, addresses) = tables(folder, &STORES);
         let (admin, namesrv) = (free_port(), free_port());
         let file = folder.join("container.toml");
         fs::write(&file, configuration(folder, admin, namesrv, &tables))?;
         let program = std::env::var("WRITER").unwrap_or_else(|_| env!("CARGO_BIN_EXE_mqcontainer").to_owned());
         let (process, _table) = Process::begin(Command::new(program).args(["--log", "warn", "-c"]).arg(&file))?;
         let [admin, namesrv] = [admin, namesrv].map(|port| format!("127.0.0.1:{port}"));
-        let addresses = names.iter().map(|name| (*name, format!("127.0.0.1:{}", ports[name]))).collect();
-        Ok(Server { process, admin, namesrv, addresses })
+        Ok(Writer { process, admin, namesrv, addresses })
     }
 
-    pub fn stop(self) -> Outcome<()> {
-        self.process.stop()
-    }
-
-    /// Stops the slave in order and the others not at all.
-    pub async fn stop_broker_then_kill(self, client: &Peer, name: &str) -> Outcome<()> {
-        assert_eq!(name, "slave", "only it has an id of its own in this container");
-        let answer = client.remove_broker_id(&self.admin, "pair", 1).await?;
-        assert_eq!(answer.code, 0, "{:?}", answer.remark);
+    /// Stops the slave and the Controller's broker cleanly, and kills the rest.
+    pub async fn end(self, client: &Peer) -> Outcome<()> {
+        for (broker_name, id) in [("pair", 1), ("controlled", 0)] {
+            let response = client.remove_broker_id(&self.admin, broker_name, id).await?;
+            assert_eq!(response.code, 0, "{:?}", response.remark);
+        }
         self.process.kill()
     }
 }
-
-/// Files of some kilobytes, so that there are several of each kind; their messages never get old.
-const SMALL: &str = "mappedFileSizeCommitLog = 16384\nmappedFileSizeConsumeQueue = 400\nmaxHashSlotNum = 50\nmaxIndexNum = 100\n\
-                     fileReservedTime = 1000000\nmessageDelayLevel = \"1s 1000d\"\nslaveReadEnable = true\n";

@@ -1,0 +1,89 @@
+//! Two lite topics: one that a group has partly consumed, and one that it has not read.
+
+use bytes::Bytes;
+use mqcontainer::protocol::codes::request;
+use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::headers::lite::{PopLiteRequest, PopLiteResponse};
+use mqcontainer::protocol::headers::pop::AckRequest;
+use mqcontainer::protocol::ids::QueueId;
+use mqcontainer::protocol::pop::Handle;
+use mqcontainer::protocol::record::{BodyCrc, records};
+use serde_json::json;
+
+use super::{DAY_MILLIS, create_group};
+use crate::support::{Outcome, Peer, create_topic_command, send_command};
+
+const TOPIC: &str = "chat";
+const GROUP: &str = "gateways";
+
+/// The group's entry for the lite topic `read` in `consumerOffset.json`.
+pub const OFFSET_KEY: &str = "%LMQ%$chat$read@gateways";
+
+async fn send(client: &Peer, broker: &str, lite_topic: &str, body: &'static str) -> Outcome<()> {
+    let properties = format!("__LITE_TOPIC\u{1}{lite_topic}\u{2}");
+    client.call(broker, send_command(TOPIC, Some(&properties), body.into())).await.map(drop)
+}
+
+/// Subscribes to just this lite topic, and pops from it.
+async fn pop(client: &Peer, broker: &str, lite_topic: &str, max_msg_num: i32) -> Outcome<Command> {
+    let subscription = json!({
+        "action": "COMPLETE_ADD", "clientId": "gateway", "group": GROUP, "topic": TOPIC, "liteTopicSet": [lite_topic],
+    });
+    let body = Bytes::from(json!({ "subscriptionSet": [subscription] }).to_string()).into();
+    client.call(broker, Command { code: request::LITE_SUBSCRIPTION_CTL, body, ..Command::default() }).await?;
+    let mut command = Command { code: request::POP_LITE_MESSAGE, ..Command::default() };
+    let header = PopLiteRequest {
+        client_id: "gateway",
+        consumer_group: GROUP,
+        topic: TOPIC,
+        max_msg_num,
+        invisible_time: DAY_MILLIS,
+        poll_time: 30_000,
+        ..PopLiteRequest::default()
+    };
+    header.encode(&mut command.ext);
+    client.call(broker, command).await
+}
+
+fn bodies(popped: &Command) -> Vec<String> {
+    let body = popped.body.to_bytes();
+    records(&body, BodyCrc::Check).map(|record| String::from_utf8_lossy(record.unwrap().body).into_owned()).collect()
+}
+
+pub async fn write(client: &Peer, broker: &str, broker_name: &str) -> Outcome<()> {
+    client.call(broker, create_topic_command(TOPIC, "LITE", 1)).await?;
+    create_group(client, broker, &json!({ "groupName": GROUP, "attributes": { "+lite.bind.topic": TOPIC } })).await?;
+    for body in ["first", "second"] {
+        send(client, broker, "unread", body).await?;
+    }
+    for body in ["acknowledged", "in-flight", "not-popped"] {
+        send(client, broker, "read", body).await?;
+    }
+    client.pull_all(broker, TOPIC, 5).await?;
+    let popped = pop(client, broker, "read", 2).await?;
+    assert_eq!(bodies(&popped), ["acknowledged", "in-flight"]);
+
+    let header = PopLiteResponse::decode(&popped.ext)?;
+    let mut handle = Handle::default();
+    (handle.pop_time, handle.invisible_time) = (header.pop_time, header.invisible_time);
+    (handle.revive_queue, handle.broker_name) = (header.revive_qid, broker_name);
+    let mut command = Command { code: request::ACK_MESSAGE, ..Command::default() };
+    let header = AckRequest {
+        consumer_group: GROUP,
+        topic: TOPIC,
+        queue_id: QueueId(0),
+        extra_info: &handle.to_string(),
+        offset: handle.offset,
+        lite_topic: Some("read"),
+    };
+    header.encode(&mut command.ext);
+    client.call(broker, command).await.map(drop)
+}
+
+pub async fn check_delivered(client: &Peer, broker: &str) -> Outcome<()> {
+    // A DLedger leader that dispatches its inherited log moves lite offsets back, so the acknowledged message may return.
+    let read = bodies(&pop(client, broker, "read", 32).await?);
+    assert_eq!(read.strip_prefix(&["acknowledged".to_owned()]).unwrap_or(&read), ["in-flight", "not-popped"]);
+    assert_eq!(bodies(&pop(client, broker, "unread", 32).await?), ["first", "second"]);
+    Ok(())
+}

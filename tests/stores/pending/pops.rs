@@ -1,0 +1,181 @@
+//! Popped messages in every state: acknowledged, in flight, waiting for a retry, and not popped yet.
+
+use std::time::{Duration, Instant};
+
+use mqcontainer::protocol::codes::{request, response};
+use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::headers::pop::{AckRequest, ChangeInvisibleRequest, PopRequest, PopResponse, init_mode};
+use mqcontainer::protocol::ids::QueueId;
+use mqcontainer::protocol::pop::{Handle, Receipts};
+use mqcontainer::protocol::properties::key;
+use mqcontainer::protocol::record::{BodyCrc, records};
+use serde_json::json;
+
+use super::{DAY_MILLIS, Used, create_group};
+use crate::support::{DEADLINE, Outcome, Peer, create_topic_command, until};
+
+const GROUP: &str = "workers";
+const TOPIC: &str = "jobs";
+const ORDERED_TOPIC: &str = "ledger";
+
+/// A consumer of one topic.
+struct Consumer<'a> {
+    client: &'a Peer,
+    broker: &'a str,
+    /// Only written into handles.
+    broker_name: &'a str,
+    topic: &'static str,
+}
+
+struct Popped {
+    body: String,
+    handle: String,
+}
+
+impl Consumer<'_> {
+    async fn pop(&self, max_msg_nums: usize, invisible_time: i64) -> Outcome<Vec<Popped>> {
+        let mut command = Command { code: request::POP_MESSAGE, ..Command::default() };
+        let header = PopRequest {
+            consumer_group: GROUP,
+            topic: self.topic,
+            queue_id: QueueId(-1),
+            max_msg_nums: i32::try_from(max_msg_nums)?,
+            invisible_time,
+            init_mode: init_mode::MIN,
+            order: self.topic == ORDERED_TOPIC,
+            ..PopRequest::default()
+        };
+        header.encode(&mut command.ext);
+        let answer = self.client.ask(self.broker, command).await?;
+        if answer.code != response::SUCCESS {
+            return Ok(Vec::new());
+        }
+        let receipts = Receipts::read(&PopResponse::decode(&answer.ext)?, self.broker_name)?;
+        let mut popped = Vec::new();
+        for record in records(&answer.body.to_bytes(), BodyCrc::Check) {
+            let record = record?;
+            // A retried message carries its handle.
+            let handle = record.property(key::POP_CK).map(str::to_owned);
+            let handle = handle
+                .or_else(|| Some(receipts.handle(record.topic, record.queue_id, record.queue_offset)?.to_string()));
+            popped.push(Popped { body: String::from_utf8(record.body.to_vec())?, handle: handle.ok_or("no handle")? });
+        }
+        Ok(popped)
+    }
+
+    /// Pops until it has `count` messages.
+    async fn take(&self, count: usize, invisible_time: i64) -> Outcome<Vec<Popped>> {
+        let (mut popped, deadline) = (Vec::new(), Instant::now() + DEADLINE);
+        loop {
+            popped.extend(self.pop(count - popped.len(), invisible_time).await?);
+            if popped.len() >= count {
+                return Ok(popped);
+            }
+            assert!(Instant::now() < deadline, "{} has only {:?} of {count}", self.topic, bodies(&popped));
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    }
+
+    /// Pops and acknowledges exactly these messages, in any order.
+    async fn consume(&self, expected: &[&str]) -> Outcome<()> {
+        let mut popped = self.take(expected.len(), DAY_MILLIS).await?;
+        popped.extend(self.pop(32, DAY_MILLIS).await?);
+        let (mut found, mut expected) = (bodies(&popped), expected.to_vec());
+        found.sort_unstable();
+        expected.sort_unstable();
+        assert_eq!(found, expected);
+        for message in &popped {
+            self.ack(&message.handle).await?;
+        }
+        Ok(())
+    }
+
+    /// Sends a message and pops it; returns its handle.
+    async fn send_and_pop(&self, body: &str, invisible_time: i64) -> Outcome<String> {
+        self.client.send(self.broker, self.topic, body).await?;
+        let mut popped = self.take(1, invisible_time).await?;
+        assert_eq!(bodies(&popped), [body]);
+        Ok(popped.remove(0).handle)
+    }
+
+    async fn ack(&self, extra_info: &str) -> Outcome<()> {
+        let handle = Handle::parse(extra_info)?;
+        let (topic, queue_id, offset) = (&handle.source.topic(self.topic, GROUP), handle.queue, handle.offset);
+        let mut command = Command { code: request::ACK_MESSAGE, ..Command::default() };
+        AckRequest { consumer_group: GROUP, topic, queue_id, extra_info, offset, lite_topic: None }
+            .encode(&mut command.ext);
+        self.client.call(self.broker, command).await.map(drop)
+    }
+
+    async fn extend(&self, extra_info: &str, invisible_time: i64) -> Outcome<()> {
+        let handle = Handle::parse(extra_info)?;
+        let mut command = Command { code: request::CHANGE_MESSAGE_INVISIBLETIME, ..Command::default() };
+        let header = ChangeInvisibleRequest {
+            consumer_group: GROUP,
+            topic: self.topic,
+            queue_id: handle.queue,
+            extra_info,
+            offset: handle.offset,
+            invisible_time,
+            ..ChangeInvisibleRequest::default()
+        };
+        header.encode(&mut command.ext);
+        self.client.call(self.broker, command).await.map(drop)
+    }
+}
+
+fn bodies(popped: &[Popped]) -> Vec<&str> {
+    popped.iter().map(|message| message.body.as_str()).collect()
+}
+
+/// Returns the handle of `in-flight-with-handle`.
+pub async fn write(client: &Peer, broker: &str, broker_name: &str) -> Outcome<String> {
+    create_group(client, broker, &json!({ "groupName": GROUP })).await?;
+    client.call(broker, create_topic_command(TOPIC, "NORMAL", 1)).await?;
+    let consumer = Consumer { client, broker, broker_name, topic: TOPIC };
+    // The acknowledged message lies behind one in flight, so the consumer offset cannot pass it.
+    let handle = consumer.send_and_pop("in-flight-with-handle", DAY_MILLIS).await?;
+    consumer.ack(&consumer.send_and_pop("acknowledged", DAY_MILLIS).await?).await?;
+    consumer.send_and_pop("in-flight", DAY_MILLIS).await?;
+    consumer.extend(&consumer.send_and_pop("extended", 30_000).await?, DAY_MILLIS).await?;
+    consumer.send_and_pop("retry-in-flight", 1).await?;
+    let retry = consumer.take(1, DAY_MILLIS).await?;
+    assert_eq!(bodies(&retry), ["retry-in-flight"]);
+    consumer.send_and_pop("retry-waiting", 1).await?;
+    let retry_topic = Handle::parse(&retry[0].handle)?.source.topic(TOPIC, GROUP);
+    until("the retry topic has both messages", || async {
+        client.offset(broker, request::GET_MAX_OFFSET, &retry_topic).await.is_ok_and(|end| end.0 == 2)
+    })
+    .await;
+    client.send(broker, TOPIC, "not-popped").await?;
+
+    client.call(broker, create_topic_command(ORDERED_TOPIC, "NORMAL", 1)).await?;
+    let ordered = Consumer { topic: ORDERED_TOPIC, ..consumer };
+    ordered.ack(&ordered.send_and_pop("acknowledged", DAY_MILLIS).await?).await?;
+    ordered.send_and_pop("in-flight", DAY_MILLIS).await?;
+    client.send(broker, ORDERED_TOPIC, "not-popped").await?;
+    Ok(handle)
+}
+
+pub async fn check_waiting_and_ack(client: &Peer, broker: &str, handle: &str) -> Outcome<()> {
+    let consumer = Consumer { client, broker, broker_name: "any", topic: TOPIC };
+    consumer.consume(&["retry-waiting", "not-popped"]).await?;
+    consumer.ack(handle).await
+}
+
+pub async fn check_delivered(client: &Peer, broker: &str, used: Used) -> Outcome<()> {
+    let consumer = Consumer { client, broker, broker_name: "any", topic: TOPIC };
+    let mut expected = vec!["in-flight", "extended", "retry-in-flight"];
+    if used == Used::No {
+        expected.extend(["in-flight-with-handle", "retry-waiting", "not-popped"]);
+    }
+    consumer.consume(&expected).await?;
+
+    let ordered = Consumer { topic: ORDERED_TOPIC, ..consumer };
+    for expected in ["in-flight", "not-popped"] {
+        let popped = ordered.take(1, DAY_MILLIS).await?;
+        assert_eq!(bodies(&popped), [expected]);
+        ordered.ack(&popped[0].handle).await?;
+    }
+    Ok(())
+}

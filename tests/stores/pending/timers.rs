@@ -1,0 +1,54 @@
+//! Timers that wait, and timers that were delivered or recalled.
+
+use mqcontainer::protocol::codes::request;
+use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::headers::send::{RecallRequest, SendResponse};
+
+use super::{DAY_MILLIS, Used, bodies_with};
+use crate::support::{Outcome, Peer, create_topic_command, send_command};
+
+const TOPIC: &str = "reminders";
+
+/// Returns the recall handle.
+async fn send(client: &Peer, broker: &str, body: &'static str, delay_millis: i64) -> Outcome<String> {
+    let properties = format!("TIMER_DELAY_MS\u{1}{delay_millis}\u{2}UNIQ_KEY\u{1}{body}\u{2}");
+    let response = client.call(broker, send_command(TOPIC, Some(&properties), body.into())).await?;
+    Ok(SendResponse::decode(&response.ext)?.recall_handle.ok_or("no recall handle")?.to_owned())
+}
+
+async fn recall(client: &Peer, broker: &str, recall_handle: &str) -> Outcome<()> {
+    let mut command = Command { code: request::RECALL_MESSAGE, ..Command::default() };
+    RecallRequest { producer_group: Some("examples"), topic: TOPIC, recall_handle }.encode(&mut command.ext);
+    client.call(broker, command).await.map(drop)
+}
+
+/// Sends a timer that is due in a second, and returns the topic's bodies when it has arrived. The wheel has then caught
+/// up, so a timer that is delivered by mistake is among them.
+async fn bodies_until(client: &Peer, broker: &str, marker: &'static str, wanted: &[&str]) -> Outcome<Vec<String>> {
+    send(client, broker, marker, 1_000).await?;
+    bodies_with(client, broker, TOPIC, &[wanted, &[marker]].concat()).await
+}
+
+/// Returns the handle of `recallable`.
+pub async fn write(client: &Peer, broker: &str) -> Outcome<String> {
+    client.call(broker, create_topic_command(TOPIC, "DELAY", 1)).await?;
+    recall(client, broker, &send(client, broker, "recalled", DAY_MILLIS).await?).await?;
+    let handle = send(client, broker, "recallable", DAY_MILLIS).await?;
+    send(client, broker, "in-two-days", 2 * DAY_MILLIS).await?;
+    send(client, broker, "in-one-day", DAY_MILLIS).await?;
+    assert_eq!(bodies_until(client, broker, "delivered", &[]).await?, ["delivered"]);
+    Ok(handle)
+}
+
+pub async fn check_waiting_and_recall(client: &Peer, broker: &str, handle: &str) -> Outcome<()> {
+    recall(client, broker, handle).await?;
+    assert_eq!(bodies_until(client, broker, "soon", &[]).await?, ["delivered", "soon"]);
+    Ok(())
+}
+
+pub async fn check_delivered(client: &Peer, broker: &str, used: Used) -> Outcome<()> {
+    let second = if used == Used::Yes { "soon" } else { "recallable" };
+    let expected = ["delivered", second, "in-one-day", "in-two-days", "last"];
+    assert_eq!(bodies_until(client, broker, "last", &expected).await?, expected);
+    Ok(())
+}

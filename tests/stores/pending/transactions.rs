@@ -1,0 +1,106 @@
+//! Half messages that are open, committed and rolled back.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+
+use mqcontainer::env::{SystemClock, Tasks};
+use mqcontainer::protocol::codes::request;
+use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::headers::send::SendResponse;
+use mqcontainer::protocol::headers::transaction::{CheckTransactionState, EndTransaction};
+use mqcontainer::protocol::ids::{PhysicalOffset, QueueOffset};
+use mqcontainer::protocol::message_id;
+use mqcontainer::protocol::sys_flag::{TRANSACTION_COMMIT, TRANSACTION_ROLLBACK};
+use mqcontainer::remoting::{Client, Connection, Limits, Request, Service, Transport};
+use serde::{Deserialize, Serialize};
+
+use super::{Used, bodies_with};
+use crate::support::{DEADLINE, Outcome, Peer, create_topic_command, send_command};
+
+const TOPIC: &str = "payments";
+
+/// What a producer needs to end a transaction.
+#[derive(Deserialize, Serialize)]
+pub struct HalfMessage {
+    id: String,
+    queue_offset: i64,
+    physical_offset: i64,
+}
+
+impl HalfMessage {
+    async fn send(client: &Peer, broker: &str, id: &'static str) -> Outcome<HalfMessage> {
+        let properties = format!("TRAN_MSG\u{1}true\u{2}PGROUP\u{1}examples\u{2}UNIQ_KEY\u{1}{id}\u{2}");
+        let response = client.call(broker, send_command(TOPIC, Some(&properties), id.into())).await?;
+        let sent = SendResponse::decode(&response.ext)?;
+        let (_, physical_offset) = message_id::decode(sent.msg_id).ok_or("no message id")?;
+        Ok(HalfMessage { id: id.to_owned(), queue_offset: sent.queue_offset.0, physical_offset: physical_offset.0 })
+    }
+
+    fn end(&self, commit_or_rollback: i32) -> Command {
+        let mut command = Command { code: request::END_TRANSACTION, ..Command::default() };
+        let header = EndTransaction {
+            producer_group: "examples",
+            msg_id: &self.id,
+            tran_state_table_offset: QueueOffset(self.queue_offset),
+            commit_log_offset: PhysicalOffset(self.physical_offset),
+            commit_or_rollback,
+            ..EndTransaction::default()
+        };
+        header.encode(&mut command.ext);
+        command
+    }
+}
+
+/// A producer that commits every transaction that the broker checks, and remembers their ids.
+#[derive(Default)]
+struct Committer(Mutex<BTreeSet<String>>);
+
+impl Service for Committer {
+    fn request(&self, request: Request) {
+        let check = CheckTransactionState::decode(&request.command.ext).unwrap();
+        let half_message = HalfMessage {
+            id: check.msg_id.unwrap().to_owned(),
+            queue_offset: check.tran_state_table_offset.0,
+            physical_offset: check.commit_log_offset.0,
+        };
+        self.0.lock().unwrap().insert(half_message.id.clone());
+        let _closed = request.connection.push(half_message.end(TRANSACTION_COMMIT));
+    }
+
+    fn closed(&self, _: &Connection) {}
+}
+
+/// Returns `open-with-handle`.
+pub async fn write(client: &Peer, broker: &str) -> Outcome<HalfMessage> {
+    client.call(broker, create_topic_command(TOPIC, "TRANSACTION", 1)).await?;
+    // The finished ones lie between the open ones, so the offset of the half topic cannot pass them.
+    let handle = HalfMessage::send(client, broker, "open-with-handle").await?;
+    for (id, decision) in [("committed", TRANSACTION_COMMIT), ("rolled-back", TRANSACTION_ROLLBACK)] {
+        client.call(broker, HalfMessage::send(client, broker, id).await?.end(decision)).await?;
+    }
+    HalfMessage::send(client, broker, "open").await?;
+    Ok(handle)
+}
+
+pub async fn check_waiting_and_commit(client: &Peer, broker: &str, handle: &HalfMessage) -> Outcome<()> {
+    assert_eq!(bodies_with(client, broker, TOPIC, &["committed"]).await?, ["committed"]);
+    client.call(broker, handle.end(TRANSACTION_COMMIT)).await?;
+    assert_eq!(bodies_with(client, broker, TOPIC, &["open-with-handle"]).await?, ["committed", "open-with-handle"]);
+    Ok(())
+}
+
+pub async fn check_delivered(client: &Peer, broker: &str, used: Used) -> Outcome<()> {
+    let (committer, transport) = (Arc::new(Committer::default()), Transport::new(Limits::default()));
+    let clock = Arc::new(SystemClock::new());
+    let producer = Client::new(&"producer".into(), &transport, clock, &Tasks::new(), Some(committer.clone()));
+    let body = br#"{"clientID":"producer","producerDataSet":[{"groupName":"examples"}]}"#.to_vec().into();
+    producer.call(broker, Command { code: request::HEART_BEAT, body, ..Command::default() }, DEADLINE).await?;
+
+    let expected = ["committed", "open", "open-with-handle"];
+    let mut bodies = bodies_with(client, broker, TOPIC, &expected).await?;
+    bodies.sort();
+    assert_eq!(bodies, expected);
+    let checked: Vec<String> = committer.0.lock().unwrap().iter().cloned().collect();
+    assert_eq!(checked, if used == Used::Yes { &expected[1..2] } else { &expected[1..] });
+    Ok(())
+}
