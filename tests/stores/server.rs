@@ -12,7 +12,7 @@ use mqcontainer::protocol::record::{BodyCrc, records};
 use tempfile::TempDir;
 
 use crate::support::process::Process;
-use crate::support::{Outcome, PATIENT, Peer, Running, configuration, free_port};
+use crate::support::{Outcome, PATIENT, Peer, Running, configuration, free_port, until};
 
 /// The directories of one format version.
 const STORES: [&str; 7] = ["master", "slave", "n0", "n1", "n2", "controller", "replica"];
@@ -128,11 +128,18 @@ pub struct Server {
 }
 
 impl Server {
-    /// Opens these stores as if `age` had passed since they were written. A group may still have to elect its leader.
+    /// Opens these stores as if `age` had passed since they were written. Waits for a master, if one is among them.
     pub async fn open(Folders { folder, written }: Folders, names: &[&'static str], age: Duration) -> Outcome<Server> {
         let (tables, addresses) = tables(folder.path(), names);
         let clock = Arc::new(StartingAt(written + i64::try_from(age.as_millis())?, SystemClock::new()));
         let running = Running::start_in(folder, &tables, |env| Env { clock, ..env }).await?;
+        if !matches!(names, ["slave" | "controller"]) {
+            let is_writable = |line: &str| line.starts_with("mqcontainer_broker_writable{") && line.ends_with(" 1");
+            until("a broker accepts writes", || async {
+                running.page("/metrics").await.is_ok_and(|(_, page)| page.lines().any(is_writable))
+            })
+            .await;
+        }
         Ok(Server { running, addresses, written })
     }
 
