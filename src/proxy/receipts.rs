@@ -12,6 +12,7 @@ use crate::protocol::headers::pop::{AckRequest, ChangeInvisibleRequest, ChangeIn
 use crate::protocol::headers::send::SendBackRequest;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueOffset, millis};
 use crate::protocol::pop::Handle;
+use crate::protocol::topic_name::DLQ_PREFIX;
 
 /// The tenth field of a receipt whose time a Proxy extends.
 const RENEWED: &str = "r";
@@ -174,7 +175,10 @@ impl<'a> Delivery<'a> {
             unit_mode: false,
             max_reconsume_times: Some(0),
         };
-        self.ask(shared, command(request::CONSUMER_SEND_MSG_BACK, |ext| header.encode(ext))).await?;
+        // A group that reads its own dead letters would receive the copy next, and copy it again.
+        if self.topic.strip_prefix(DLQ_PREFIX) != Some(self.group) {
+            self.ask(shared, command(request::CONSUMER_SEND_MSG_BACK, |ext| header.encode(ext))).await?;
+        }
         match self.acknowledge(shared).await {
             // A client repeats this call after any error, and would make another dead letter each time.
             Err(Error::Refused(Code::InvalidReceiptHandle, _)) => Ok(()),

@@ -19,6 +19,7 @@ use crate::protocol::ids::{QueueId, millis};
 use crate::protocol::pop::BATCH_MAX;
 use crate::protocol::properties::key;
 use crate::protocol::record::RecordView;
+use crate::protocol::topic_name;
 use crate::proxy::api::receive_message_response::Content;
 use crate::proxy::api::{self, Code, ReceiveMessageRequest, ReceiveMessageResponse, Resource};
 use crate::proxy::brokers::{command, success};
@@ -258,10 +259,12 @@ impl<'a> Poll<'a> {
     /// Deals with the messages that the consumer is not to see, and returns the others.
     async fn sift<'t>(&self, taken: Vec<Taken<'t>>) -> Vec<Taken<'t>> {
         let (shared, mut kept) = (self.caller.shared(), Vec::with_capacity(taken.len()));
+        // A dead letter keeps the attempts that it has used up, so they say nothing about the group that reads it.
+        let limits_attempts = !topic_name::is_dlq(&self.topic.name);
         for (record, delivery) in taken {
             if !filter::has_wanted_tag(&self.wanted, &record) {
                 comes_again(delivery.acknowledge(shared).await.err());
-            } else if record.reconsume_times >= self.group.attempts() {
+            } else if limits_attempts && record.reconsume_times >= self.group.attempts() {
                 comes_again(delivery.dead_letter(shared, &message::id_of(&record)).await.err());
             } else {
                 kept.push((record, delivery));

@@ -91,6 +91,31 @@ async fn a_message_that_keeps_failing_becomes_a_dead_letter() {
 }
 
 #[tokio::test]
+async fn any_group_reads_a_dead_letter_without_making_another() {
+    let cluster = Cluster::with_topic("NORMAL", "").await;
+    cluster.group(serde_json::json!({ "retryMaxTimes": 0 })).await;
+    let (client, dead) = (cluster.client("c").await, Resource::from(&*format!("%DLQ%{GROUP}")));
+    client.send(message("poison")).await;
+    let forward = dead_letter(system(&client.next(&push()).await).receipt_handle());
+    assert_eq!(client.code("ForwardMessageToDeadLetterQueue", &forward).await, Code::Ok);
+    assert_eq!(dead_letters(&cluster).await, ["poison"]);
+
+    let read = async |group: &str| {
+        let queue = MessageQueue { topic: Some(dead.clone()), ..MessageQueue::default() };
+        let poll = ReceiveMessageRequest { group: Some(group.into()), message_queue: Some(queue), ..push() };
+        let (code, mut messages) = client.receive(&poll).await;
+        assert_eq!((code, messages.len()), (Code::Ok, 1), "{group}");
+        messages.remove(0)
+    };
+    assert_eq!(read("repair").await.body, "poison");
+    // An ordered push consumer forwards a message on its first failure once the attempts are used up.
+    let mut forward = dead_letter(system(&read(GROUP).await).receipt_handle());
+    forward.topic = Some(dead.clone());
+    assert_eq!(client.code("ForwardMessageToDeadLetterQueue", &forward).await, Code::Ok);
+    assert_eq!(cluster.metric(&["rocketmq_send_to_dlq_messages_total"]).await, 1.0);
+}
+
+#[tokio::test]
 async fn an_ordered_group_gets_the_next_message_when_it_is_done_with_the_last() {
     let cluster = Cluster::with_topic("FIFO", "").await;
     cluster.group(serde_json::json!({ "consumeMessageOrderly": true })).await;
