@@ -145,7 +145,7 @@ pub(super) const KEYS: &[Key] = &[
         "grpcClientConsumerMinLongPollingTimeoutMillis",
         millis(0, DAY),
         "5s",
-        "Shortest wait for messages; a call with an earlier deadline is refused.",
+        "Shortest wait for messages. A call whose deadline is too near for that waits as long as it asks.",
     ),
     Key::new("grpcClientConsumerMaxLongPollingTimeoutMillis", millis(1, DAY), "20s", "Longest wait for messages."),
     Key::new(

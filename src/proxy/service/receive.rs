@@ -167,7 +167,8 @@ impl<'a> Poll<'a> {
             max_msg_nums: self.batch_size.min(BATCH_MAX as i32),
             invisible_time: self.invisible_time,
             poll_time: millis(self.wait),
-            born_time: self.caller.shared().wall().0,
+            // Zero means now by the broker's clock. A broker whose clock is ahead would refuse a pop without a wait as late.
+            born_time: if self.wait.is_zero() { 0 } else { self.caller.shared().wall().0 },
             init_mode: init_mode::MAX,
             exp_type: Some(&self.wanted.expression_type),
             exp: Some(&self.wanted.sub_string),
@@ -316,16 +317,14 @@ fn places(caller: &Caller) -> Result<[SemaphorePermit<'_>; 2], Error> {
     ])
 }
 
-/// How long the broker is to hold the poll.
+/// How long the broker is to hold the poll. The configured minimum applies only if the call's deadline leaves room for it.
 fn wait(options: &Options, asked: Option<api::Duration>, left: Option<Duration>) -> Result<Duration, Error> {
-    let (min, max, left) = (options.poll_min, options.poll_max, left.unwrap_or(Duration::MAX));
-    require!(
-        left.saturating_add(DEADLINE_MARGIN) >= min.min(max),
-        IllegalPollingTime,
-        "the deadline is in {left:?}, grpcClientConsumerMinLongPollingTimeoutMillis is {min:?}"
-    );
-    let asked = asked.map_or(max, |asked| Duration::from_millis(asked.millis().max(0).unsigned_abs()));
-    Ok(asked.max(min).min(max).min(left.saturating_sub(DEADLINE_MARGIN)))
+    let left = left.unwrap_or(Duration::MAX);
+    require!(!left.is_zero(), IllegalPollingTime, "the deadline of the call has passed");
+    let longest = left.saturating_sub(DEADLINE_MARGIN).min(options.poll_max);
+    let shortest = Some(options.poll_min.min(options.poll_max)).filter(|min| *min <= longest).unwrap_or_default();
+    let asked = asked.map_or(longest, |asked| Duration::from_millis(asked.millis().max(0).unsigned_abs()));
+    Ok(asked.clamp(shortest, longest))
 }
 
 fn nothing() -> Error {

@@ -104,7 +104,7 @@ async fn wrong_polls_are_refused() {
     ] {
         assert_eq!(client.receive(&request).await.0, code, "{request:?}");
     }
-    client.deadline = "3S";
+    client.deadline = "0S";
     assert_eq!(client.receive(&push()).await.0, Code::IllegalPollingTime);
 }
 

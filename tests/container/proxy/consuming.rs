@@ -144,3 +144,19 @@ async fn a_poll_ends_by_its_deadline() {
     client.deadline = "600m";
     assert!(client.finds_nothing(HOUR).await);
 }
+
+#[tokio::test]
+async fn an_await_time_below_the_minimum_works() {
+    let keys = "grpcClientConsumerMinLongPollingTimeoutMillis = \"1h\"\ngrpcClientConsumerMaxLongPollingTimeoutMillis = \"1h\"";
+    let cluster = Cluster::start(1, "", keys).await;
+    cluster.topic(TOPIC, "NORMAL", 1, 6).await;
+    let mut client = cluster.client("c").await;
+    // Beyond the test's own deadline, so a poll that waited for all of it would fail the test.
+    client.deadline = "30M";
+    for millis in [0, 100] {
+        assert!(client.finds_nothing(millis).await, "{millis} ms");
+        client.send(message("waiting")).await;
+        let poll = ReceiveMessageRequest { long_polling_timeout: Some(Duration::of_millis(millis)), ..simple(HOUR) };
+        assert_eq!(client.next(&poll).await.body, "waiting");
+    }
+}
