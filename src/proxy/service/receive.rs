@@ -1,11 +1,13 @@
-//! ReceiveMessage: one pop at one broker. The responses are a status, the messages, and the time.
+//! ReceiveMessage: messages from one broker. The responses are a status, the messages, and the time.
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::SemaphorePermit;
 
 use super::{filter, group_of, invisible_millis, lite, no_queue, popped, topic_of};
@@ -14,7 +16,7 @@ use crate::protocol::body::heartbeat::SubscriptionData;
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::protocol::headers::lite::PopLiteRequest;
-use crate::protocol::headers::pop::{LeaseTime, PopRequest, init_mode};
+use crate::protocol::headers::pop::{LeaseTime, NotificationRequest, NotificationResponse, PopRequest, init_mode};
 use crate::protocol::ids::{QueueId, millis};
 use crate::protocol::pop::BATCH_MAX;
 use crate::protocol::properties::key;
@@ -37,6 +39,9 @@ const DEADLINE_MARGIN: Duration = Duration::from_millis(500);
 /// How long after the end of a poll its answer is waited for. Generous, as messages in an answer that nobody reads stay hidden.
 const POP_PATIENCE: Duration = Duration::from_secs(15);
 
+/// How long a broker may take to say whether it has messages.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// How long the link of a client that has left stays open for an answer that is on its way.
 const LINGER: Duration = Duration::from_millis(200);
 
@@ -54,6 +59,9 @@ struct Poll<'a> {
     wanted: SubscriptionData,
     group: Arc<Group>,
     master: Master,
+    /// The topic's other masters, for a simple consumer. A push consumer has a poll at each master.
+    others: Vec<Master>,
+    is_abandoned: AtomicBool,
     wait: Duration,
     invisible_time: i64,
     batch_size: i32,
@@ -61,6 +69,9 @@ struct Poll<'a> {
     attempt_id: Option<String>,
     _places: [SemaphorePermit<'a>; 2],
 }
+
+/// A broker's response to a pop that found messages.
+type Found<'a> = (&'a Master, Command);
 
 type Taken<'a> = (RecordView<'a>, Delivery<'a>);
 
@@ -120,6 +131,8 @@ impl<'a> Poll<'a> {
             master = route.readable().nth(session.next_turn() % brokers).map_or(master, |share| &share.master);
             wait /= brokers as u32;
         }
+        let others = route.readable().map(|share| &share.master).filter(|other| other.name != master.name);
+        let others = if is_lite || request.auto_renew { Vec::new() } else { others.cloned().collect() };
         // A push consumer names none and gets the `consumeTimeoutMinute` of its group.
         let invisible_time = asked.unwrap_or(group.consume_millis());
         let (topic, master) = (resource.unwrap_or_default(), master.clone());
@@ -134,22 +147,74 @@ impl<'a> Poll<'a> {
             wanted,
             group,
             master,
+            others,
+            is_abandoned: AtomicBool::new(false),
             wait,
             invisible_time,
             _places: places,
         }))
     }
 
-    async fn pop(&self) -> Result<Command, Error> {
-        let link = self.session.link(self.caller.shared(), &self.master).await?;
+    async fn pop(&self) -> Result<Found<'_>, Error> {
+        match self.others.is_empty() {
+            true => self.pop_at(&self.master, self.wait).await,
+            false => Box::pin(self.pop_anywhere()).await,
+        }
+    }
+
+    /// Waits at the master that the client named only when no master has a message now.
+    async fn pop_anywhere(&self) -> Result<Found<'_>, Error> {
+        let shared = self.caller.shared();
+        let until = shared.steady() + self.wait;
+        let failure = match self.pop_at(&self.master, Duration::ZERO).await {
+            Err(failure) if !self.is_abandoned.load(Relaxed) => failure,
+            outcome => return outcome,
+        };
+        let mut probes: FuturesUnordered<_> = self.others.iter().map(|master| self.probe(master)).collect();
+        while let Some(probed) = probes.next().await {
+            if let Some(master) = probed
+                && let Ok(found) = self.pop_at(master, Duration::ZERO).await
+            {
+                return Ok(found);
+            }
+        }
+        match until.saturating_sub(shared.steady()) {
+            left if failure.code() == Code::MessageNotFound && !left.is_zero() => self.pop_at(&self.master, left).await,
+            _ => Err(failure),
+        }
+    }
+
+    /// Returns `master` if it has messages. Unlike a pop this hides none, so it is safe to give up on a hung broker.
+    async fn probe<'m>(&self, master: &'m Master) -> Option<&'m Master> {
+        let header = NotificationRequest {
+            consumer_group: &self.group.0.group_name,
+            topic: &self.topic.name,
+            queue_id: QueueId(-1),
+            order: self.group.0.consume_message_orderly,
+            exp_type: Some(&self.wanted.expression_type),
+            exp: Some(&self.wanted.sub_string),
+            ..NotificationRequest::default()
+        };
+        let question = command(request::NOTIFICATION, |ext| header.encode(ext));
+        let call = self.session.call(self.caller.shared(), master, question, PROBE_TIMEOUT);
+        // The call's own timeout does not cover connecting.
+        let answer = tokio::time::timeout(PROBE_TIMEOUT, call).await.ok()?.ok()?;
+        NotificationResponse::decode(&answer.ext).ok()?.has_msg.then_some(master)
+    }
+
+    async fn pop_at<'m>(&self, master: &'m Master, wait: Duration) -> Result<Found<'m>, Error> {
+        if self.is_abandoned.load(Relaxed) {
+            return Err(nothing());
+        }
+        let link = self.session.link(self.caller.shared(), master).await?;
         let explained = |error| match error {
             Error::Broker { code: response::PULL_NOT_FOUND | response::POLLING_TIMEOUT, .. } => nothing(),
             _ if self.session.has_ended() => nothing(),
             other => other,
         };
-        let patience = self.wait + POP_PATIENCE;
-        let call = link.begin_call(self.question()?, patience).map_err(Error::from).map_err(explained)?;
-        call.await.map_err(Error::from).and_then(success).map_err(explained)
+        let call =
+            link.begin_call(self.question(wait)?, wait + POP_PATIENCE).map_err(Error::from).map_err(explained)?;
+        Ok((master, call.await.map_err(Error::from).and_then(success).map_err(explained)?))
     }
 
     /// What our brokers take in the place of a push consumer's invisible time. Java's do not know the field, and the time in the
@@ -159,16 +224,16 @@ impl<'a> Poll<'a> {
         self.auto_renew.then_some(time + i64::from(time == self.invisible_time))
     }
 
-    fn question(&self) -> Result<Command, Error> {
+    fn question(&self, wait: Duration) -> Result<Command, Error> {
         let pop = PopRequest {
             consumer_group: &self.group.0.group_name,
             topic: &self.topic.name,
             queue_id: QueueId(-1),
             max_msg_nums: self.batch_size.min(BATCH_MAX as i32),
             invisible_time: self.invisible_time,
-            poll_time: millis(self.wait),
-            // Zero means now by the broker's clock. A broker whose clock is ahead would refuse a pop without a wait as late.
-            born_time: if self.wait.is_zero() { 0 } else { self.caller.shared().wall().0 },
+            poll_time: millis(wait),
+            // Zero is now by the broker's clock. If that is ahead, it would refuse a pop without a wait as late.
+            born_time: if wait.is_zero() { 0 } else { self.caller.shared().wall().0 },
             init_mode: init_mode::MAX,
             exp_type: Some(&self.wanted.expression_type),
             exp: Some(&self.wanted.sub_string),
@@ -196,10 +261,10 @@ impl<'a> Poll<'a> {
         Ok(question)
     }
 
-    fn taken<'t>(&'t self, answer: &Command, body: &'t [u8]) -> Result<Vec<Taken<'t>>, Error> {
+    fn taken<'t>(&'t self, (master, answer): &Found<'t>, body: &'t [u8]) -> Result<Vec<Taken<'t>>, Error> {
         let is_lite = self.group.lite_parent().is_some();
         let read = if is_lite { popped::of_lite_topics } else { popped::of_queues };
-        let taken = read(&answer.ext, body, &self.master.name)?.into_iter().map(|(record, handle)| {
+        let taken = read(&answer.ext, body, &master.name)?.into_iter().map(|(record, handle)| {
             let is_renewed = self.lease_time() == Some(handle.invisible_time);
             let receipt = Receipt { handle, place: record.physical_offset, is_renewed };
             let lite_topic = if is_lite { record.property(key::LITE_TOPIC) } else { None };
@@ -209,12 +274,13 @@ impl<'a> Poll<'a> {
     }
 
     /// The client has cancelled the call, or the Proxy stops. The broker still has the poll, and may hide messages for it.
-    async fn abandon(
-        &self,
-        mut pop: impl Future<Output = Result<Command, Error>> + Unpin,
+    async fn abandon<'p>(
+        &'p self,
+        mut pop: impl Future<Output = Result<Found<'p>, Error>> + Unpin,
         presence: Presence<'_>,
         responses: &mut Responses,
     ) -> Result<Code, Failure> {
+        self.is_abandoned.store(true, Relaxed);
         let shared = self.caller.shared();
         let outcome = match shared.env.tasks.is_cancelled() {
             true => refuse(shared, responses, nothing()).await,
@@ -228,18 +294,18 @@ impl<'a> Poll<'a> {
             Err(_) => pop.await,
         };
         if let Ok(answer) = answer {
-            let body = answer.body.to_bytes();
+            let body = answer.1.body.to_bytes();
             self.give_back(&self.taken(&answer, &body)?).await;
         }
         outcome
     }
 
-    async fn deliver(&self, answer: Result<Command, Error>, responses: &mut Responses) -> Result<Code, Failure> {
+    async fn deliver(&self, answer: Result<Found<'_>, Error>, responses: &mut Responses) -> Result<Code, Failure> {
         let answer = match answer {
             Ok(answer) => answer,
             Err(error) => return refuse(self.caller.shared(), responses, error).await,
         };
-        let (shared, body) = (self.caller.shared(), answer.body.to_bytes());
+        let (shared, body) = (self.caller.shared(), answer.1.body.to_bytes());
         let taken = match self.taken(&answer, &body) {
             Ok(taken) => self.sift(taken).await,
             Err(error) => return refuse(shared, responses, error).await,
@@ -317,7 +383,7 @@ fn places(caller: &Caller) -> Result<[SemaphorePermit<'_>; 2], Error> {
     ])
 }
 
-/// How long the broker is to hold the poll. The configured minimum applies only if the call's deadline leaves room for it.
+/// How long the broker is to hold the poll. The configured minimum applies only if the deadline leaves room for it.
 fn wait(options: &Options, asked: Option<api::Duration>, left: Option<Duration>) -> Result<Duration, Error> {
     let left = left.unwrap_or(Duration::MAX);
     require!(!left.is_zero(), IllegalPollingTime, "the deadline of the call has passed");

@@ -160,3 +160,20 @@ async fn an_await_time_below_the_minimum_works() {
         assert_eq!(client.next(&poll).await.body, "waiting");
     }
 }
+
+#[tokio::test]
+async fn a_simple_consumer_gets_a_waiting_message_whichever_master_it_names() {
+    let cluster = Cluster::start(3, "", ANY_WAIT).await;
+    cluster.topic(TOPIC, "NORMAL", 8, 6).await;
+    let client = cluster.client("c").await;
+    let mut poll = ReceiveMessageRequest { long_polling_timeout: Some(Duration::of_millis(100)), ..simple(HOUR) };
+    poll.message_queue.get_or_insert_default().broker.get_or_insert_default().name = "b0".into();
+    assert_eq!(client.receive(&poll).await.0, Code::MessageNotFound);
+    for broker in cluster.brokers.iter().rev() {
+        cluster.admin.send(broker, TOPIC, "waiting").await.unwrap();
+        assert_eq!(cluster.admin.pull_all(broker, TOPIC, 1).await.unwrap(), ["waiting"]);
+        let (code, messages) = client.receive(&poll).await;
+        assert_eq!(code, Code::Ok, "{broker}");
+        assert_eq!((&system(&messages[0]).store_host, client.ack(&messages[0]).await), (broker, Code::Ok));
+    }
+}

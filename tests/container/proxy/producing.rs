@@ -17,6 +17,7 @@ async fn a_message_group_has_the_queue_that_javas_proxy_gives_it() {
         poll.message_queue.get_or_insert_default().broker.get_or_insert_default().name = format!("b{}", bucket / 4);
         let got = client.next(&poll).await;
         assert_eq!((system(&got).message_group(), system(&got).queue_id), (group, bucket % 4));
+        assert_eq!(system(&got).store_host, cluster.brokers[bucket as usize / 4]);
     }
 }
 
