@@ -54,6 +54,11 @@ impl<V: Clone> Cache<V> {
         }
     }
 
+    /// The value of `name`, however old it is.
+    pub(super) fn known(&self, name: &str) -> Option<V> {
+        locked(&self.entries).get(name)?.value.get().cloned()
+    }
+
     async fn ask(&self, name: &str, cell: &OnceCell<V>, load: Loading<'_, V>) -> Result<V, Error> {
         let outcome = match cell.get() {
             Some(known) => match timeout(REFRESH_PATIENCE, load).await {

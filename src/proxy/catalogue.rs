@@ -111,7 +111,7 @@ pub(super) async fn create_topic(shared: &Shared, topic: &str) -> Result<Arc<Rou
     Err(missing())
 }
 
-fn topic_question(topic: &str) -> Command {
+pub(super) fn topic_question(topic: &str) -> Command {
     command(request::GET_TOPIC_CONFIG, |ext| TopicConfigRequest { topic, logical: None }.encode(ext))
 }
 

@@ -12,6 +12,7 @@
 //! - A restart loses nothing that a client needs. Settings come from the group, and receipts and transaction ids carry all that it takes to
 //!   end them, so any Proxy serves any call.
 //! - Sends, long polls and everything else reach a broker over different connections: an ack waits behind neither.
+//! - A message group or a lite topic keeps its queue while its broker is away (`placement`).
 //! - A message that was popped and cannot be handed to its consumer is given back.
 //!
 //! Must not know: whether a broker is in this process, or what is inside of one.
@@ -26,6 +27,7 @@ mod error;
 pub mod grpc;
 mod message;
 mod metrics;
+mod placement;
 mod receipts;
 mod remoting;
 mod routes;
@@ -72,6 +74,7 @@ struct Shared {
     routes: Arc<routes::Routes>,
     brokers: brokers::Brokers,
     catalogue: catalogue::Catalogue,
+    placements: placement::Placements,
     sessions: session::Sessions,
     long_polls: Semaphore,
     request_bytes: Arc<budget::Budget>,
@@ -110,6 +113,7 @@ impl Proxy {
             brokers: brokers::Brokers::new(&client, &routes, &env.clock),
             routes,
             catalogue: catalogue::Catalogue::default(),
+            placements: placement::Placements::default(),
             sessions: session::Sessions::new(options.sessions_max),
             long_polls: Semaphore::new(options.long_polls),
             request_bytes: budget::Budget::new("limits.request_bytes", options.request_bytes),
@@ -123,6 +127,7 @@ impl Proxy {
         }
         shared.spawn(TaskKind::Listener, grpc::accept(Arc::clone(&shared), port.into_socket()));
         shared.spawn(TaskKind::Proxy, session::look_after(Arc::clone(&shared)));
+        shared.spawn(TaskKind::Proxy, placement::watch(Arc::clone(&shared)));
         Ok(Proxy { shared, outgoing, remoting })
     }
 

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
+use futures_util::future::join_all;
+
 use super::Error;
-use super::brokers::{ANSWER_PATIENCE, SHORT_PATIENCE, body_of, command};
+use super::brokers::{ANSWER_PATIENCE, SHORT_PATIENCE, body_of, command, success};
 use super::cache::Cache;
 use crate::cluster::registration::Registrar;
 use crate::env::Clock;
@@ -15,7 +17,6 @@ use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::protocol::headers::namesrv::RouteRequest;
 use crate::protocol::ids::{BrokerId, QueueId};
-use crate::protocol::java_hash::string_hash;
 use crate::protocol::sys_flag::perm;
 use crate::remoting::Client;
 
@@ -114,12 +115,10 @@ impl Routes {
         self.doubt_until.store((self.clock.monotonic() + AGE).as_secs(), Relaxed);
     }
 
-    /// The answer of the first NameServer that gives one. One that does not know a topic may have just started, so the others are asked too.
+    /// The answer of the first NameServer that gives one. One that does not know a topic or key may have just
+    /// started, so the others are asked too.
     pub(super) async fn ask(&self, command: Command) -> Result<Command, Error> {
-        let servers = match self.named.is_empty() {
-            true => self.registrar.status().into_iter().map(|server| server.address).collect(),
-            false => self.named.clone(),
-        };
+        let servers = self.servers();
         let (mut failure, mut denial) = ("none is named".to_owned(), None);
         let first = self.preferred.load(Relaxed);
         for step in 0..servers.len() {
@@ -130,7 +129,7 @@ impl Routes {
             match self.client.call(&servers[index], command.clone(), patience).await {
                 Ok(answer) => {
                     next.index = index;
-                    if answer.code != response::TOPIC_NOT_EXIST {
+                    if !matches!(answer.code, response::TOPIC_NOT_EXIST | response::QUERY_NOT_FOUND) {
                         return Ok(answer);
                     }
                     denial = Some(answer);
@@ -139,6 +138,20 @@ impl Routes {
             }
         }
         denial.ok_or_else(|| Error::Unreachable(format!("no NameServer answers: {failure}")))
+    }
+
+    /// Sends a request to every NameServer, and returns the first failure.
+    pub(super) async fn tell_all(&self, command: &Command) -> Result<(), Error> {
+        let servers = self.servers();
+        let calls = servers.iter().map(|server| self.client.call(server, command.clone(), ANSWER_PATIENCE));
+        join_all(calls).await.into_iter().try_for_each(|answer| success(answer?).map(drop))
+    }
+
+    fn servers(&self) -> Vec<String> {
+        match self.named.is_empty() {
+            true => self.registrar.status().into_iter().map(|server| server.address).collect(),
+            false => self.named.clone(),
+        }
     }
 
     fn age(&self) -> Duration {
@@ -215,35 +228,20 @@ impl Route {
         self.readable().find(|share| &*share.master.name == name).or_else(next).map(|share| &share.master)
     }
 
-    /// The queue of a message group: the one that Java's Proxy takes, so that both can serve one topic.
-    pub(super) fn queue_of(&self, key: &str) -> Option<(&Master, QueueId)> {
-        self.queue(&|_| true, &|queues| consistent_hash(string_hash(key).into(), queues))
+    pub(super) fn writable(&self) -> impl Iterator<Item = &Share> + Clone {
+        self.shares.iter().filter(|share| share.writable > 0)
     }
 
     /// The next queue in turn, of a broker that is well if there is one.
     pub(super) fn next_queue(&self, is_well: &dyn Fn(&Master) -> bool) -> Option<(&Master, QueueId)> {
         let turn = self.turn.fetch_add(1, Relaxed);
-        let pick = |queues| turn % queues;
-        self.queue(is_well, &pick).or_else(|| self.queue(&|_| true, &pick))
+        self.queue(is_well, turn).or_else(|| self.queue(&|_| true, turn))
     }
 
-    fn queue(&self, counts: &dyn Fn(&Master) -> bool, pick: &dyn Fn(usize) -> usize) -> Option<(&Master, QueueId)> {
+    fn queue(&self, counts: &dyn Fn(&Master) -> bool, turn: usize) -> Option<(&Master, QueueId)> {
         let shares = self.shares.iter().filter(|share| counts(&share.master));
         let total: usize = shares.clone().map(|share| usize::from(share.writable)).sum();
         let mut queues = shares.flat_map(|share| (0..share.writable).map(|id| (&share.master, QueueId(id.into()))));
-        queues.nth((total > 0).then(|| pick(total))?)
-    }
-}
-
-/// Lamping and Veach's jump hash, in the arithmetic of Guava's `Hashing.consistentHash`.
-fn consistent_hash(key: i64, buckets: usize) -> usize {
-    let (mut state, mut bucket) = (key.cast_unsigned(), 0);
-    loop {
-        state = state.wrapping_mul(2_862_933_555_777_941_757).wrapping_add(1);
-        let chance = f64::from(((state >> 33) as i32).wrapping_add(1)) / f64::from(1_u32 << 31);
-        match usize::try_from(((bucket + 1) as f64 / chance) as i32) {
-            Ok(next) if next < buckets => bucket = next,
-            _ => return bucket,
-        }
+        queues.nth(turn.checked_rem(total)?)
     }
 }

@@ -289,6 +289,8 @@ pub struct Proxy {
     pub repeats_port: bool,
     /// `topics.auto_create`.
     pub creates_topics: bool,
+    /// `topics.broker_absence_timeout`.
+    pub broker_absence: Duration,
     /// `enableTopicMessageTypeCheck`.
     pub checks_message_type: bool,
     /// `enableMessageBodyEmptyCheck`.
@@ -374,6 +376,7 @@ impl Proxy {
             advertised: values.text("grpc.advertised_address").to_owned(),
             repeats_port: values.bool("useEndpointPortFromRequest"),
             creates_topics: values.bool("topics.auto_create"),
+            broker_absence: values.duration("topics.broker_absence_timeout"),
             checks_message_type: values.bool("enableTopicMessageTypeCheck"),
             refuses_empty_body: values.bool("enableMessageBodyEmptyCheck"),
             body_bytes: values.number("maxMessageSize"),

@@ -81,6 +81,12 @@ pub(super) const KEYS: &[Key] = &[
         "Create a topic that a gRPC client asks for, for normal messages, on the brokers that have autoCreateTopicEnable.",
     ),
     Key::new(
+        "topics.broker_absence_timeout",
+        millis(0, 365 * DAY),
+        "10m",
+        "How long sends to the message groups and lite topics of a broker without a writable master are refused before they move to other queues; 0 moves them at once, as Java does.",
+    ),
+    Key::new(
         "enableTopicMessageTypeCheck",
         Kind::Bool,
         "true",

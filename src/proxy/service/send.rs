@@ -16,7 +16,7 @@ use crate::proxy::error::require;
 use crate::proxy::grpc::Caller;
 use crate::proxy::message::Sent;
 use crate::proxy::routes::{AGE, Route};
-use crate::proxy::{Error, Shared, TransactionId, catalogue};
+use crate::proxy::{Error, Shared, TransactionId, catalogue, placement};
 
 /// How long a broker may take for a message, within these bounds a little less than the client waits: its next attempt then avoids that broker.
 const SEND_PATIENCE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
@@ -70,7 +70,7 @@ async fn check_type(shared: &Shared, topic: &str, route: &Route, kind: MessageTy
 async fn store(caller: &Caller, topic: &str, route: &Route, message: &Sent<'_>) -> Result<SendResultEntry, Error> {
     let shared = caller.shared();
     let queue = match message.order_key {
-        Some(key) => route.queue_of(key),
+        Some(key) => placement::queue_of(shared, topic, route, key).await?,
         None => route.next_queue(&|master| shared.brokers.is_well(master)),
     };
     let (master, queue_id) = queue.ok_or_else(|| no_queue(shared, topic, "writable"))?;

@@ -6,6 +6,7 @@ mod consuming;
 mod limits;
 mod lite;
 mod parsers;
+mod placement;
 mod producing;
 mod restarts;
 mod routes;

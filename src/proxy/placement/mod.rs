@@ -1,0 +1,214 @@
+//! The queue of a message group or a lite topic, which a hash of its name chooses among the topic's queues.
+//!
+//! ```text
+//! route: the brokers that are writable now --+
+//!                                            +--> layout --hash--> a queue, or a refusal while its broker is away
+//! the previous layout <--> NameServers' KV --+
+//! ```
+//!
+//! Invariant: while a broker is away for less than `topics.broker_absence_timeout`, no key changes its queue. A route
+//! does not name such a broker, so the layout is stored at the NameServers, where every other Proxy finds it.
+
+mod layout;
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use hashbrown::HashSet;
+use tokio::time::timeout;
+
+use super::api::Code;
+use super::brokers::{SHORT_PATIENCE, command, success};
+use super::cache::Cache;
+use super::routes::{AGE, Master, Route};
+use super::{Error, Shared, catalogue, locked};
+use crate::env::TaskKind;
+use crate::protocol::codes::{request, response};
+use crate::protocol::headers::namesrv::{KvRequest, KvResponse, PutKvRequest};
+use crate::protocol::ids::{QueueId, millis};
+use layout::Layout;
+
+/// Where the NameServers' key-value configuration has the layouts, by topic.
+const NAMESPACE: &str = "PROXY_QUEUE_LAYOUT";
+
+/// How long a send waits for the stored layout when the Proxy has one to go on with.
+const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// A refused send renews a route of this age, so that sends go on soon after their broker is back.
+const ROUTE_AGE_WHILE_AWAY: Duration = Duration::from_millis(200);
+
+/// Topics that are watched while one of their brokers is away. Further ones are updated by their sends only.
+const WATCHED_MAX: usize = 20_000;
+
+/// The layouts of the topics that this Proxy has sent to by key.
+#[derive(Default)]
+pub(super) struct Placements {
+    layouts: Cache<Arc<Layout>>,
+    watched: Mutex<HashSet<String>>,
+}
+
+/// The queue of `key`; none if the topic has no writable queue at all.
+pub(super) async fn queue_of<'r>(
+    shared: &Arc<Shared>,
+    topic: &str,
+    route: &'r Route,
+    key: &str,
+) -> Result<Option<(&'r Master, QueueId)>, Error> {
+    if route.writable().next().is_none() {
+        return Ok(None);
+    }
+    let mut layout = layout_within(shared, topic, route, AGE, &[]).await?;
+    if !layout.matches(writable(route)) {
+        layout = layout_within(shared, topic, route, Duration::ZERO, &[]).await?;
+    }
+    let Some((broker, queue)) = layout.queue_of(key) else { return Ok(None) };
+    if let Some(share) = route.writable().find(|share| &*share.master.name == broker) {
+        return Ok(Some((&share.master, queue)));
+    }
+    let _for_the_next_attempt = shared.routes.topic_within(topic, ROUTE_AGE_WHILE_AWAY).await;
+    let reason = format!(
+        "{key:?} of {topic} belongs to the broker {broker}, which has no writable master, and another queue would break \
+         its order: try again later; it moves after topics.broker_absence_timeout"
+    );
+    Err(Error::Refused(Code::InternalServerError, reason))
+}
+
+/// Updates the layouts in which a broker is away, until the Proxy stops. If only sends did, a broker could return
+/// unnoticed, and its next absence would count from the beginning of this one.
+pub(super) async fn watch(shared: Arc<Shared>) {
+    let pause = (shared.options.broker_absence / 4).clamp(Duration::from_millis(250), AGE);
+    while timeout(pause, shared.env.tasks.cancelled()).await.is_err() {
+        tokio::select! {
+            () = shared.env.tasks.cancelled() => return,
+            () = update_watched(&shared) => {}
+        }
+    }
+}
+
+async fn update_watched(shared: &Arc<Shared>) {
+    let topics: Vec<String> = locked(&shared.placements.watched).iter().cloned().collect();
+    if topics.is_empty() {
+        return;
+    }
+    let Ok(masters) = shared.routes.masters(&shared.options.cluster).await else { return };
+    for topic in topics {
+        match shared.routes.topic(&topic).await {
+            Ok(route) => {
+                let deleted = deleted_at(shared, &topic, &masters).await;
+                let _retried_next_time = layout_within(shared, &topic, &route, Duration::ZERO, &deleted).await;
+            }
+            Err(error) if error.is_absence() => _ = locked(&shared.placements.watched).remove(&topic),
+            Err(_) => return,
+        }
+    }
+}
+
+/// The brokers that seem away but are running, and no longer have the topic. They hold nothing to wait for.
+async fn deleted_at(shared: &Shared, topic: &str, masters: &[Master]) -> Vec<String> {
+    let (layout, mut deleted) = (shared.placements.layouts.known(topic).unwrap_or_default(), Vec::new());
+    for master in masters {
+        if layout.away().any(|name| name == &*master.name) {
+            let answer = shared.brokers.ask_within(master, catalogue::topic_question(topic), SHORT_PATIENCE).await;
+            if matches!(answer, Err(Error::Broker { code: response::TOPIC_NOT_EXIST, .. })) {
+                deleted.push(master.name.to_string());
+            }
+        }
+    }
+    deleted
+}
+
+fn writable(route: &Route) -> impl Iterator<Item = (&str, u16)> {
+    route.writable().map(|share| (&*share.master.name, share.writable))
+}
+
+async fn layout_within(
+    shared: &Arc<Shared>,
+    topic: &str,
+    route: &Route,
+    age: Duration,
+    deleted: &[String],
+) -> Result<Arc<Layout>, Error> {
+    let load = async || Ok(update(shared, topic, route, deleted).await);
+    shared.placements.layouts.get(topic, shared.steady(), age, || Box::pin(load())).await
+}
+
+/// Applies the route to the newest layout there is, and stores the result if the NameServers have another.
+async fn update(shared: &Arc<Shared>, topic: &str, route: &Route, deleted: &[String]) -> Arc<Layout> {
+    let Placements { layouts, watched } = &shared.placements;
+    let absence = millis(shared.options.broker_absence);
+    let stored = match layouts.known(topic) {
+        _ if absence == 0 => None,
+        Some(_) => timeout(REFRESH_TIMEOUT, fetch(shared, topic)).await.ok().flatten(),
+        None => fetch(shared, topic).await,
+    };
+    let (known, now) = (layouts.known(topic).unwrap_or_default(), shared.wall());
+    let newest = stored.as_ref().filter(|stored| stored.version >= known.version).unwrap_or(&known);
+    let mut layout = newest.without(deleted, now).updated(writable(route), now, absence);
+    match &stored {
+        // What was decided without the stored layout must not replace it later.
+        None => layout.version = known.version,
+        // A topic that has always had one broker needs no entry.
+        Some(stored) if *stored == layout || stored.brokers.is_empty() && layout.brokers.len() <= 1 => {}
+        Some(_) => {
+            let is_change = layout != *known;
+            shared.spawn(TaskKind::Proxy, store(Arc::clone(shared), topic.to_owned(), layout.clone(), is_change));
+        }
+    }
+    log_changes(topic, &known, &layout);
+    let mut watched = locked(watched);
+    if layout.away().next().is_none() {
+        watched.remove(topic);
+    } else if watched.len() < WATCHED_MAX {
+        watched.insert(topic.to_owned());
+    }
+    Arc::new(layout)
+}
+
+fn log_changes(topic: &str, before: &Layout, after: &Layout) {
+    for broker in after.away().filter(|broker| before.away().all(|known| known != *broker)) {
+        tracing::warn!(
+            topic,
+            broker,
+            "the broker has no writable master: sends to its message groups and lite topics are refused until it is \
+             back or topics.broker_absence_timeout has passed"
+        );
+    }
+    for broker in before.brokers.keys().filter(|broker| !after.brokers.contains_key(*broker)) {
+        tracing::warn!(
+            topic,
+            broker,
+            "the broker counts as removed: message groups and lite topics move to other queues"
+        );
+    }
+}
+
+/// The stored layout, which is empty if there is none or it is unreadable. None if no NameServer answers.
+async fn fetch(shared: &Shared, topic: &str) -> Option<Layout> {
+    let header = KvRequest { namespace: NAMESPACE, key: topic };
+    let answer = shared.routes.ask(command(request::GET_KV_CONFIG, |ext| header.encode(ext))).await.ok()?;
+    if answer.code == response::QUERY_NOT_FOUND {
+        return Some(Layout::default());
+    }
+    let answer = success(answer).ok()?;
+    let text = KvResponse::decode(&answer.ext).ok()?.value.unwrap_or_default();
+    Some(serde_json::from_str(text).unwrap_or_default())
+}
+
+/// A failure is logged only for a change, as every later update tries again.
+async fn store(shared: Arc<Shared>, topic: String, layout: Layout, is_change: bool) {
+    let value = serde_json::json!(layout).to_string();
+    let header = PutKvRequest { namespace: NAMESPACE, key: &topic, value: &value };
+    let request = command(request::PUT_KV_CONFIG, |ext| header.encode(ext));
+    let outcome = tokio::select! {
+        () = shared.env.tasks.cancelled() => return,
+        outcome = shared.routes.tell_all(&request) => outcome,
+    };
+    if let (Err(error), true) = (outcome, is_change) {
+        tracing::warn!(
+            topic,
+            %error,
+            "a NameServer has not stored the topic's brokers: a Proxy that starts while one is away may move its \
+             message groups"
+        );
+    }
+}

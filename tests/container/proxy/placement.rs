@@ -1,0 +1,92 @@
+//! Message groups and lite topics keep their queues while a master is away.
+
+use mqcontainer::proxy::api::*;
+
+use super::client::*;
+use super::*;
+
+/// Enough keys for every queue of two brokers.
+const KEYS: usize = 12;
+
+/// A message of the topic type `kind` with that message group or lite topic.
+fn keyed(kind: &str, key: usize) -> Message {
+    let name = Some(format!("key-{key}"));
+    message_with("m", |system| match kind {
+        "LITE" => system.lite_topic = name,
+        _ => system.message_group = name,
+    })
+}
+
+async fn codes(client: &Client, kind: &str) -> Vec<Code> {
+    let mut codes = Vec::new();
+    for key in 0..KEYS {
+        codes.push(client.code("SendMessage", &SendMessageRequest { messages: vec![keyed(kind, key)] }).await);
+    }
+    codes
+}
+
+/// Two brokers with the topic, and a client that has sent to every key. Returns when the NameServer has the layout.
+async fn in_use(kind: &str, proxy_keys: &str) -> (Cluster, Client) {
+    let cluster = Cluster::start(2, "", proxy_keys).await;
+    cluster.topic(TOPIC, kind, 2, 6).await;
+    let client = cluster.client("c").await;
+    assert_eq!(codes(&client, kind).await, [Code::Ok; KEYS]);
+    let mut question = Command { code: request::GET_KV_CONFIG, ..Command::default() };
+    question.ext.set("namespace", "PROXY_QUEUE_LAYOUT");
+    question.ext.set("key", TOPIC);
+    let ask = || cluster.admin.call(&cluster.running.namesrv, question.clone());
+    until("the layout is stored", || async { ask().await.is_ok() }).await;
+    (cluster, client)
+}
+
+/// Waits until only one broker has the topic, and the Proxy of `client` has seen that.
+async fn until_one_broker(cluster: &Cluster, client: &Client) {
+    let route = || cluster.admin.route(&cluster.running.namesrv, TOPIC);
+    until("one broker is left", || async { route().await.is_ok_and(|masters| masters.len() == 1) }).await;
+    assert_eq!(client.code("QueryRoute", &route_of(TOPIC)).await, Code::Ok);
+}
+
+#[tokio::test]
+async fn every_proxy_refuses_the_keys_of_a_master_that_is_away() {
+    for kind in ["FIFO", "LITE"] {
+        let (cluster, client) = in_use(kind, "").await;
+        let stored = async |broker: &str| cluster.metric(&["rocketmq_messages_in_total", TOPIC, broker]).await as usize;
+        let (on_b0, on_b1) = (stored("\"b0\"").await, stored("\"b1\"").await);
+        assert!(on_b0 > 0 && on_b1 > 0 && on_b0 + on_b1 == KEYS, "{kind}: {on_b0} and {on_b1}");
+        cluster.admin.remove_broker(&cluster.running.admin, "b0").await.unwrap();
+        until_one_broker(&cluster, &client).await;
+
+        let outcomes = codes(&client, kind).await;
+        let count = |code| outcomes.iter().filter(|outcome| **outcome == code).count();
+        assert_eq!((count(Code::InternalServerError), count(Code::Ok)), (on_b0, on_b1), "{kind}");
+        let started_meanwhile = cluster.proxy("").await;
+        assert_eq!(codes(&Client::connect(&started_meanwhile, "c").await, kind).await, outcomes, "{kind}");
+
+        let conf = cluster.running.file("b0.conf");
+        std::fs::write(&conf, crate::support::java_conf("b0", free_port(), &cluster.running.file("b0"))).unwrap();
+        cluster.admin.add_broker(&cluster.running.admin, &conf).await.unwrap();
+        until("all keys are accepted", || async { codes(&client, kind).await == [Code::Ok; KEYS] }).await;
+    }
+}
+
+#[tokio::test]
+async fn a_master_that_stays_away_counts_as_removed() {
+    let (cluster, client) = in_use("FIFO", "topics.broker_absence_timeout = 500").await;
+    cluster.admin.remove_broker(&cluster.running.admin, "b0").await.unwrap();
+    until_one_broker(&cluster, &client).await;
+    until("its keys have moved", || async { codes(&client, "FIFO").await == [Code::Ok; KEYS] }).await;
+}
+
+#[tokio::test]
+async fn a_broker_that_is_closed_for_writes_keeps_its_keys_until_the_topic_is_deleted_there() {
+    let (cluster, client) = in_use("FIFO", "").await;
+    cluster.admin.call(&cluster.brokers[0], update_topic(TOPIC, "FIFO", 2, 4)).await.unwrap();
+    until("the route shows it", || async {
+        let queues = client.call::<QueryRouteResponse>("QueryRoute", &route_of(TOPIC)).await.message_queues;
+        queues[0].permission() == Permission::Read
+    })
+    .await;
+    assert!(codes(&client, "FIFO").await.contains(&Code::InternalServerError));
+    cluster.ask(request::DELETE_TOPIC_IN_BROKER, &[("topic", TOPIC)]).await;
+    until("its keys have moved", || async { codes(&client, "FIFO").await == [Code::Ok; KEYS] }).await;
+}
