@@ -96,7 +96,7 @@ impl Call {
         Box::new(Call {
             caller: Caller {
                 peer: Arc::clone(peer),
-                began: peer.shared.steady(),
+                began: peer.begin_call(),
                 timeout: head.timeout,
                 id: head.id.unwrap_or_default(),
                 language: head.language.unwrap_or(language::OTHER),

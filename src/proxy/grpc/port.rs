@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::task::{Context, Waker};
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ use super::methods;
 use super::wakes::coalesced;
 use super::wire::Wire;
 use crate::env::{Acceptor, Arrival, TaskKind};
+use crate::protocol::ids::millis;
 use crate::proxy::Shared;
 use crate::proxy::budget::Account;
 use crate::remoting;
@@ -44,6 +45,22 @@ pub(in crate::proxy) struct Peer {
     pub responses: Arc<Account>,
     /// Fewer than it may have streams, so that an ack always finds one.
     pub long_polls: Semaphore,
+    /// In milliseconds of the steady clock.
+    last_call: AtomicI64,
+}
+
+impl Peer {
+    /// When its latest call began.
+    pub fn last_call(&self) -> Duration {
+        Duration::from_millis(self.last_call.load(Relaxed).unsigned_abs())
+    }
+
+    /// Notes that a call begins, and returns the time.
+    pub(super) fn begin_call(&self) -> Duration {
+        let now = self.shared.steady();
+        self.last_call.store(millis(now), Relaxed);
+        now
+    }
 }
 
 /// Accepts until the Proxy stops.
@@ -83,6 +100,7 @@ async fn serve(shared: Arc<Shared>, Arrival { stream, place }: Arrival) {
         requests: shared.request_bytes.account(),
         responses: shared.response_bytes.account(),
         long_polls: Semaphore::new(calls as usize / 2),
+        last_call: AtomicI64::new(0),
         shared: Arc::clone(&shared),
     });
     let wire = Wire::new(stream);

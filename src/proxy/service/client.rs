@@ -23,6 +23,10 @@ pub(in crate::proxy) async fn telemetry(call: &mut Call) -> Result<Code, Failure
     let session = call.caller.session()?;
     let presence = session.open_stream();
     let outcome = converse(call, &session).await;
+    if matches!(outcome, Err(Failure::Cancelled)) {
+        let peer = &call.caller.peer;
+        session.connection_broke(peer.remote, peer.last_call(), peer.shared.steady());
+    }
     // Not when the Proxy stops: then the client goes on through another.
     if matches!(outcome, Err(Failure::Cancelled)) && !session.is_listening() && !session.has_ended() {
         Box::pin(lite::unsubscribe(&call.caller, &session)).await;

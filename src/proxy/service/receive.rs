@@ -356,8 +356,7 @@ impl<'a> Poll<'a> {
                 why_none = error;
                 break;
             }
-            let carrier = Arc::downgrade(&self.caller.peer);
-            if self.auto_renew && !self.session.lease(delivery, carrier, shared.steady()) {
+            if self.auto_renew && !self.session.lease(delivery, self.caller.peer.remote, shared.steady()) {
                 break;
             }
             append(Content::Message(message), &mut out);

@@ -1,6 +1,7 @@
 //! The messages that a push consumer holds, and when each is to be renewed. Pure.
 
-use std::sync::Weak;
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use hashbrown::HashMap;
@@ -12,8 +13,8 @@ use crate::proxy::receipts::{Delivery, Receipt};
 /// A record: its broker and its place. A second delivery of it takes the place of the first.
 type Key = (String, PhysicalOffset);
 
-/// The connection over which a message went. When it has ended the message may never have arrived, and is renewed no more.
-pub(in crate::proxy) type Carrier = Weak<dyn Send + Sync>;
+/// How long a response may take to reach its client. One that is younger when a connection breaks may be lost.
+const TRANSIT_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub(super) struct Leases(HashMap<Key, Lease>);
@@ -28,7 +29,10 @@ pub(super) struct Lease {
     is_renewed: bool,
     /// A renewal is on its way.
     is_pending: bool,
-    carrier: Carrier,
+    /// The peer of the connection that carried the message.
+    carrier: SocketAddr,
+    /// The consumer may never have received it. Renewals would then keep it from everybody.
+    may_be_lost: bool,
     began: Duration,
     /// When the broker shows the message again.
     ends: Duration,
@@ -36,7 +40,12 @@ pub(super) struct Lease {
 
 impl Lease {
     pub(super) fn is_renewable(&self) -> bool {
-        self.is_renewed && !self.is_pending && self.carrier.strong_count() > 0
+        self.is_renewed && !self.is_pending && !self.may_be_lost
+    }
+
+    /// Whether it was given out less than `longest` ago, and can be renewed.
+    pub(super) fn is_renewable_at(&self, now: Duration, longest: Duration) -> bool {
+        self.is_renewable() && now < self.began + longest
     }
 
     pub(super) fn delivery(&self) -> Result<Delivery<'_>, Error> {
@@ -50,7 +59,7 @@ impl Leases {
         self.0.len()
     }
 
-    pub(super) fn add(&mut self, delivery: &Delivery<'_>, carrier: Carrier, now: Duration) {
+    pub(super) fn add(&mut self, delivery: &Delivery<'_>, carrier: SocketAddr, now: Duration) {
         let receipt = &delivery.receipt;
         let lease = Lease {
             group: delivery.group.to_owned(),
@@ -60,6 +69,7 @@ impl Leases {
             is_renewed: receipt.is_renewed,
             is_pending: false,
             carrier,
+            may_be_lost: false,
             began: now,
             ends: now + Duration::from_millis(receipt.handle.invisible_time.unsigned_abs()),
         };
@@ -73,13 +83,30 @@ impl Leases {
         }
     }
 
+    /// The client's connection broke at `now`, and messages that may have been in transit are renewed no more.
+    ///
+    /// Its last call from `peer` began at `last_call`; a connection may have been dead since then. Through a load
+    /// balancer, recent messages of the Proxy's other connections took the broken one too.
+    pub(super) fn connection_broke(&mut self, peer: SocketAddr, last_call: Duration, now: Duration) {
+        for lease in self.0.values_mut() {
+            let alive_until = if lease.carrier == peer { last_call } else { now };
+            lease.may_be_lost |= alive_until < lease.began + TRANSIT_MAX;
+        }
+    }
+
+    /// The brokers of the messages, each once.
+    pub(super) fn brokers(&self) -> BTreeSet<String> {
+        let names: BTreeSet<&String> = self.0.keys().map(|(broker, _)| broker).collect();
+        names.into_iter().cloned().collect()
+    }
+
     /// Forgets those that have run out, and returns those of which half a `term` is left, unless they are older than `longest`.
     pub(super) fn due(&mut self, now: Duration, term: Duration, longest: Duration) -> Vec<Vec<Lease>> {
         self.0.retain(|_, lease| now < lease.ends);
         if self.0.is_empty() {
             self.0.shrink_to_fit();
         }
-        self.begin_changes(&|lease| lease.is_renewable() && now < lease.began + longest && lease.ends <= now + term / 2)
+        self.begin_changes(&|lease| lease.is_renewable_at(now, longest) && lease.ends <= now + term / 2)
     }
 
     /// The chosen ones, broker by broker, so that one that hangs holds up no other.
@@ -100,10 +127,8 @@ impl Leases {
 
     /// A change has ended with this receipt, and with this end if it has succeeded.
     pub(super) fn changed(&mut self, lease: &Lease, receipt: &Receipt<'_>, ends: Option<Duration>) {
-        if self.has(lease) {
-            let ends = ends.unwrap_or(lease.ends);
-            self.0
-                .insert(key(receipt), Lease { receipt: receipt.to_string(), ends, is_pending: false, ..lease.clone() });
+        if let Some(known) = self.0.get_mut(&key(receipt)).filter(|known| known.began == lease.began) {
+            (known.receipt, known.ends, known.is_pending) = (receipt.to_string(), ends.unwrap_or(lease.ends), false);
         }
     }
 }
@@ -114,9 +139,11 @@ fn key(receipt: &Receipt<'_>) -> Key {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
+
+    fn peer(port: u16) -> SocketAddr {
+        SocketAddr::from(([127, 0, 0, 1], port))
+    }
 
     fn delivery(receipt: &str) -> Delivery<'_> {
         Delivery { group: "g", topic: "t", lite_topic: None, receipt: Receipt::parse(receipt).unwrap() }
@@ -128,11 +155,9 @@ mod tests {
 
     #[test]
     fn a_lease_is_renewed_at_half_time_and_not_for_ever() {
-        let open = Arc::new(());
         let mut leases = Leases::default();
-        leases.add(&delivery("0 0 60000 0 0 ours 0 0 7 r"), Arc::<()>::downgrade(&open), Duration::ZERO);
-        leases.add(&delivery("0 0 60000 0 0 javas 0 0 7"), Arc::<()>::downgrade(&open), Duration::ZERO);
-        leases.add(&delivery("0 0 60000 0 0 lost 0 0 7 r"), Weak::<()>::new(), Duration::ZERO);
+        leases.add(&delivery("0 0 60000 0 0 ours 0 0 7 r"), peer(1), Duration::ZERO);
+        leases.add(&delivery("0 0 60000 0 0 javas 0 0 7"), peer(1), Duration::ZERO);
         assert!(due(&mut leases, 29).is_empty());
         let first = due(&mut leases, 30);
         assert_eq!((first.len(), due(&mut leases, 31).len()), (1, 0));
@@ -146,10 +171,21 @@ mod tests {
     }
 
     #[test]
+    fn a_broken_connection_ends_the_renewal_of_messages_in_transit_only() {
+        let mut leases = Leases::default();
+        for (broker, port, second) in [("arrived", 1, 0), ("silent", 1, 9), ("balanced", 2, 9), ("recent", 2, 19)] {
+            leases.add(&delivery(&format!("0 0 60000 0 0 {broker} 0 0 7 r")), peer(port), Duration::from_secs(second));
+        }
+        leases.connection_broke(peer(1), Duration::from_secs(10), Duration::from_secs(20));
+        let renewed: BTreeSet<String> =
+            due(&mut leases, 50).iter().map(|lease| key(&lease.delivery().unwrap().receipt).0).collect();
+        assert_eq!(renewed, ["arrived", "balanced"].map(str::to_owned).into());
+    }
+
+    #[test]
     fn a_renewal_that_an_ack_has_overtaken_leaves_nothing() {
-        let open = Arc::new(());
         let (mut leases, delivery) = (Leases::default(), delivery("0 0 60000 0 0 a 0 0 7 r"));
-        leases.add(&delivery, Arc::<()>::downgrade(&open), Duration::ZERO);
+        leases.add(&delivery, peer(1), Duration::ZERO);
         let renewing = due(&mut leases, 30);
         leases.remove(&delivery);
         leases.changed(&renewing[0], &delivery.receipt, Some(Duration::from_secs(90)));

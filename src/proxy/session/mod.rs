@@ -137,10 +137,15 @@ impl Session {
     }
 
     /// Keeps a message for the client until it says what became of it; `false` if the client is gone.
-    pub(super) fn lease(&self, delivery: &Delivery<'_>, carrier: leases::Carrier, now: Duration) -> bool {
+    pub(super) fn lease(&self, delivery: &Delivery<'_>, carrier: SocketAddr, now: Duration) -> bool {
         let mut state = self.state();
         state.leases.add(delivery, carrier, now);
         !state.has_ended
+    }
+
+    /// The client's telemetry was cut off, which shows that its own connection broke, also behind a load balancer.
+    pub(super) fn connection_broke(&self, peer: SocketAddr, last_call: Duration, now: Duration) {
+        self.state().leases.connection_broke(peer, last_call, now);
     }
 
     pub(super) fn release(&self, delivery: &Delivery<'_>) {

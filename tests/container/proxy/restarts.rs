@@ -35,12 +35,14 @@ async fn a_renewed_receipt_is_good_at_another_proxy_and_what_nobody_renews_comes
     let cluster = Cluster::with_topic("NORMAL", "").await;
     let first = cluster.proxy("defaultInvisibleTimeMills = \"6s\"").await;
     let (client, elsewhere) = (Client::connect(&first, "c").await, cluster.client("c").await);
+    let _telemetry = client.introduce(consumer(ClientType::PushConsumer)).await;
     client.send(message("slow")).await;
     let slow = client.next(&push()).await;
     client.send(message("forgotten")).await;
     client.next(&push()).await;
     assert!(elsewhere.finds_nothing(7_500).await);
     assert_eq!(elsewhere.ack(&slow).await, Code::Ok);
+    // No call has shown that the last message arrived, so it comes again although the consumer is alive.
     drop(client);
     assert_eq!(elsewhere.next(&push()).await.body, "forgotten");
     assert!(elsewhere.finds_nothing(200).await);
