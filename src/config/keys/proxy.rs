@@ -173,7 +173,7 @@ pub(super) const KEYS: &[Key] = &[
         "channelExpiredTimeout",
         millis(1, DAY),
         "120s",
-        "A gRPC client that has not called for this long is forgotten.",
+        "A gRPC client that has not called for this long is forgotten, unless it holds messages and calls another Proxy.",
     ),
     Key::new(
         "grpcClientIdleTimeMills",

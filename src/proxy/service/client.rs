@@ -87,12 +87,16 @@ pub(in crate::proxy) async fn heartbeat(
     caller: &Caller,
     request: &api::HeartbeatRequest,
 ) -> Result<api::HeartbeatResponse, Error> {
-    let is_listening = caller.session()?.is_listening();
+    let session = caller.session()?;
     match request.client_type() {
-        ClientType::Unspecified if !is_listening => {
+        ClientType::Unspecified if !session.is_listening() => {
             return Err(Error::refused(Code::UnrecognizedClientType, "the client has no type that is known here"));
         }
         ClientType::Unspecified | ClientType::Producer => {}
+        // Another Proxy may be renewing its messages, and asks the brokers whether it is alive.
+        kind @ (ClientType::PushConsumer | ClientType::LitePushConsumer) => {
+            session.observe_group(group_of(&request.group)?, kind == ClientType::LitePushConsumer);
+        }
         _ => _ = group_of(&request.group)?,
     }
     Ok(api::HeartbeatResponse::default())

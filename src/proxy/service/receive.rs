@@ -30,7 +30,7 @@ use crate::proxy::error::require;
 use crate::proxy::grpc::{Call, Caller, Failure, Responses, frames};
 use crate::proxy::receipts::{Change, Delivery, Receipt};
 use crate::proxy::routes::{AGE, Master};
-use crate::proxy::session::{Presence, Session};
+use crate::proxy::session::{self, Presence, Session};
 use crate::proxy::{Error, Shared, message};
 
 /// A poll ends so long before its client gives up.
@@ -108,16 +108,11 @@ impl<'a> Poll<'a> {
         let broker = queue.and_then(|queue| queue.broker.as_ref()).map_or("", |broker| &broker.name);
         let mut master = route.to_read(broker).ok_or_else(|| no_queue(shared, topic, "readable"))?;
         let group = catalogue::group(shared, group_name, Some(&route), AGE).await?;
-        let (is_lite, held) = (group.lite_parent().is_some(), session.leased());
+        let is_lite = group.lite_parent().is_some();
         if is_lite {
             lite::check_parent(&group, topic)?;
-            require!(
-                held <= shared.options.lite_unacknowledged,
-                Forbidden,
-                "the client holds {held} messages, more than maxLiteRenewNumPerChannel"
-            );
         }
-        require!(held < LEASES_MAX, TooManyRequests, "the client holds {held} messages that it has not acknowledged");
+        check_leases(caller, &session, is_lite).await?;
         require!(
             caller.peer.responses.held() < UNREAD_MAX,
             TooManyRequests,
@@ -372,6 +367,26 @@ impl<'a> Poll<'a> {
             comes_again(delivery.change(self.caller.shared(), Change::GIVE_BACK).await.err());
         }
     }
+}
+
+/// Refuses a push consumer that holds too many messages.
+async fn check_leases(caller: &Caller, session: &Arc<Session>, is_lite: bool) -> Result<(), Error> {
+    let shared = caller.shared();
+    let check = || {
+        let held = session.leased();
+        require!(
+            !is_lite || held <= shared.options.lite_unacknowledged,
+            Forbidden,
+            "the client holds {held} messages, more than maxLiteRenewNumPerChannel"
+        );
+        require!(held < LEASES_MAX, TooManyRequests, "the client holds {held} messages that it has not acknowledged");
+        Ok(())
+    };
+    if check().is_ok() {
+        return Ok(());
+    }
+    session::forget_finished(shared, session).await;
+    check()
 }
 
 /// One among the polls of the connection, and one among all.

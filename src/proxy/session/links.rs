@@ -11,6 +11,7 @@ use crate::protocol::body::heartbeat::{
 };
 use crate::protocol::codes::{request, version};
 use crate::protocol::command::Command;
+use crate::protocol::topic_name;
 use crate::proxy::api::MessageType;
 use crate::proxy::brokers::{SHORT_PATIENCE, success, with_body};
 use crate::proxy::routes::{AGE, Master};
@@ -114,12 +115,20 @@ impl Session {
         }
     }
 
+    /// What a heartbeat shows of a push consumer whose other calls may all go to other Proxies.
+    pub(in crate::proxy) fn observe_group(&self, group: &str, is_lite: bool) {
+        let interest = &mut self.state().interest;
+        if interest.group.is_none() && interest.topics.is_empty() {
+            (interest.group, interest.is_lite) = (Some(group.to_owned()), is_lite);
+        }
+    }
+
     /// Has the brokers told of the client, if that is due.
     pub(in crate::proxy) fn announce(self: &Arc<Self>, shared: &Arc<Shared>, now: Duration) {
         let mut state = self.state();
         // A producer without telemetry would take checks away from those that can answer them.
-        let is_there = state.outlet().is_some() || state.interest.group.is_some() && !state.links.is_empty();
-        if !is_there || state.is_announcing || now < state.announce_at {
+        let is_there = state.outlet().is_some() || state.interest.group.is_some() && !state.has_left;
+        if !is_there || state.has_ended || state.absence.is_some() || state.is_announcing || now < state.announce_at {
             return;
         }
         (state.is_announcing, state.announce_at) = (true, now + ANNOUNCE_EVERY);
@@ -128,8 +137,10 @@ impl Session {
 
     async fn beat(self: Arc<Self>, shared: Arc<Shared>, interest: Interest) {
         let (mut masters, mut has_failed) = (Vec::<Master>::new(), false);
-        for wanted in &interest.topics {
-            match concerned(&shared, &wanted.topic, interest.group.is_some()).await {
+        // A group has its retry topic on every broker at which a member has registered.
+        let fallback = interest.group.as_deref().filter(|_| interest.topics.is_empty()).map(topic_name::retry_topic);
+        for topic in interest.topics.iter().map(|wanted| &wanted.topic).chain(&fallback) {
+            match concerned(&shared, topic, interest.group.is_some()).await {
                 Ok(mut more) => {
                     more.retain(|master| masters.iter().all(|known| known.name != master.name));
                     masters.append(&mut more);
@@ -185,6 +196,10 @@ async fn concerned(shared: &Shared, topic: &str, is_consumer: bool) -> Result<Ve
 
 fn heartbeat(client: &str, Interest { group, is_lite, topics }: Interest) -> HeartbeatData {
     let mut beat = HeartbeatData { client_id: client.to_owned(), ..HeartbeatData::default() };
+    if group.is_some() && topics.is_empty() {
+        // A heartbeat of version 2, which has a fingerprint, can leave the group's subscriptions as they are.
+        (beat.without_sub, beat.heartbeat_fingerprint) = (true, 1);
+    }
     match group {
         Some(group_name) => beat.consumer_data_set.push(ConsumerData {
             group_name,

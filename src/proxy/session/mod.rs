@@ -3,10 +3,13 @@
 //! ```text
 //! client <-- outlet <-- relay <--checks, questions of tools-- links: one connection to each of its brokers, for heartbeats and long polls
 //!                       leases: what a push consumer holds       upkeep: renews leases, repeats heartbeats, ends sessions
+//!                       absence: whether a consumer that is silent here calls another Proxy
 //! ```
 //!
-//! Invariants: no call needs a session that was there before it; a session that ends gives back its leases and closes its links.
+//! Invariants: no call needs a session that was there before it; a session that ends gives back its leases and
+//! closes its links; a consumer keeps its leases while any Proxy hears from it.
 
+mod absence;
 mod leases;
 mod links;
 mod outlet;
@@ -25,7 +28,7 @@ use super::{Error, locked};
 use outlet::Outlet;
 
 pub(super) use links::Interest;
-pub(super) use upkeep::{end, look_after, renew_last};
+pub(super) use upkeep::{end, forget_finished, look_after, renew_last};
 
 /// The clients by their ids.
 pub(super) struct Sessions {
@@ -50,6 +53,10 @@ struct State {
     seen: Duration,
     /// One of them was broken off.
     is_leaving: bool,
+    /// Its last stream was broken off, and it has not called since.
+    has_left: bool,
+    /// While it is silent here and still holds messages.
+    absence: Option<absence::Absence>,
     has_ended: bool,
     outlets: Vec<Weak<Outlet>>,
     questions: Vec<relay::Question>,
@@ -59,6 +66,8 @@ struct State {
     announce_at: Duration,
     is_announcing: bool,
     leases: leases::Leases,
+    /// Not before this time are the leases checked ahead of their renewal.
+    next_lease_check: Duration,
     turns: usize,
 }
 
@@ -80,7 +89,7 @@ impl Sessions {
     ) -> Result<Arc<Session>, Error> {
         let mut table = locked(&self.table);
         if let Some(session) = table.get(id) {
-            session.state().heard = now;
+            session.state().hear(now);
             return Ok(Arc::clone(session));
         }
         if table.len() >= self.limit {
@@ -158,6 +167,16 @@ impl Session {
 }
 
 impl State {
+    fn hear(&mut self, now: Duration) {
+        (self.heard, self.has_left, self.absence) = (now, false, None);
+    }
+
+    /// Closes the links, by which the brokers forget that the client uses this Proxy.
+    fn withdraw(&mut self) {
+        self.links.clear();
+        (self.has_left, self.announce_at) = (true, Duration::ZERO);
+    }
+
     fn outlet(&self) -> Option<Arc<Outlet>> {
         self.outlets.iter().rev().find_map(Weak::upgrade)
     }
@@ -175,8 +194,7 @@ impl Drop for Presence<'_> {
         let mut state = self.0.state();
         state.streams -= 1;
         if state.streams == 0 && std::mem::take(&mut state.is_leaving) {
-            state.links.clear();
-            state.announce_at = Duration::ZERO;
+            state.withdraw();
         }
     }
 }

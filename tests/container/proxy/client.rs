@@ -39,7 +39,10 @@ pub struct Call {
 
 impl Client {
     pub async fn connect(proxy: &Container, id: &str) -> Client {
-        let address = proxy.addresses().grpc.unwrap();
+        Client::connect_to(proxy.addresses().grpc.unwrap(), id).await
+    }
+
+    pub async fn connect_to(address: SocketAddr, id: &str) -> Client {
         let stream = TcpStream::connect(address).await.unwrap();
         stream.set_nodelay(true).unwrap();
         let handshake = h2::client::Builder::new().initial_connection_window_size(1 << 24).handshake(stream);
@@ -52,6 +55,7 @@ impl Client {
         let service = if method.contains('/') { "" } else { "apache.rocketmq.v2.MessagingService/" };
         let head = http::Request::post(format!("http://{}/{service}{method}", self.address))
             .header("content-type", "application/grpc")
+            .header("te", "trailers")
             .header("grpc-timeout", self.deadline)
             .header("x-mq-client-id", &self.id);
         let mut requests = timeout(DEADLINE, self.requests.clone().ready()).await.unwrap().unwrap();

@@ -78,6 +78,19 @@ async fn lite_consumers_are_held_to_their_group() {
 }
 
 #[tokio::test]
+async fn messages_acknowledged_at_another_proxy_count_against_no_limit() {
+    let cluster = lite_cluster(1, "maxLiteRenewNumPerChannel = 0").await;
+    let other = cluster.proxy("").await;
+    let (client, elsewhere) = (cluster.client("c").await, Client::connect(&other, "c").await);
+    assert_eq!(client.code("SyncLiteSubscription", &subscription(&["a"])).await, Code::Ok);
+    for body in ["first", "second", "third"] {
+        client.send(lite("a", body)).await;
+        let got = client.next(&push()).await;
+        assert_eq!((&got.body[..], elsewhere.ack(&got).await), (body.as_bytes(), Code::Ok));
+    }
+}
+
+#[tokio::test]
 async fn a_lite_simple_consumer_reads_all_brokers_whichever_it_names() {
     let cluster = lite_cluster(2, "grpcClientConsumerMaxLongPollingTimeoutMillis = 200").await;
     let (client, mut poll) = (cluster.client("c").await, simple(HOUR));

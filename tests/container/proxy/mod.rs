@@ -1,6 +1,7 @@
 //! The Proxy as a gRPC client sees it, with a client that can also do what stock ones never would. Those are in `tests/interop`.
 
 mod bad_input;
+mod balancers;
 mod client;
 mod consuming;
 mod limits;
