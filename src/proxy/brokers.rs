@@ -131,7 +131,8 @@ impl Brokers {
         let room = self.meet(master);
         let mut lanes = self.clients[kind as usize].iter().zip(&room[kind as usize]);
         let Some((client, _call)) = lanes.find_map(|(client, room)| Some((client, room.try_acquire().ok()?))) else {
-            return Err(Error::Refused(Code::TooManyRequests, format!("too many calls wait for {}", master.name)));
+            let reason = format!("flow limit; too many calls wait for {}", master.name);
+            return Err(Error::Refused(Code::TooManyRequests, reason));
         };
         let answer = client.call(&master.address, command, patience).await;
         self.noting(master, answer.map_err(Error::from).and_then(success))

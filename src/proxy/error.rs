@@ -1,4 +1,7 @@
-//! What goes wrong, and the code that a gRPC client gets for it.
+//! What goes wrong, and the code and message that a gRPC client gets for it.
+//!
+//! Applications match on the messages of Java's Proxy. Wherever that has a fixed text, ours starts with it, and our
+//! explanation follows after a semicolon.
 
 use super::api::{Code, Status};
 use crate::dispatch;
@@ -7,6 +10,9 @@ use crate::remoting::{CallError, PushError};
 
 /// Characters of a reason, which may repeat what a client has sent.
 const REASON_MAX: usize = 512;
+
+/// Java's Proxy reports the failures of its processors through a wrapped exception, so their texts start with this.
+pub(super) const WRAPPED: &str = "org.apache.rocketmq.proxy.common.ProxyException: ";
 
 /// Why the Proxy did not start, or did not do what a client asked for.
 #[derive(Debug, thiserror::Error)]
@@ -78,7 +84,31 @@ impl Error {
     }
 
     pub(super) fn status(&self) -> Status {
-        Status { code: self.code().into(), message: self.to_string().chars().take(REASON_MAX).collect() }
+        Status { code: self.code().into(), message: self.message().chars().take(REASON_MAX).collect() }
+    }
+
+    /// The same failure, with a message that starts with this text of Java's.
+    pub(super) fn prefixed(&self, text: &str) -> Error {
+        Error::Refused(self.code(), format!("{text}; {self}"))
+    }
+
+    /// The text for a gRPC client.
+    pub(super) fn message(&self) -> String {
+        match self {
+            Error::NoRoute(topic) => format!(
+                "CODE: 17  DESC: No topic route info in name server for the topic: {topic}\nFor more information, \
+                 please visit the url, https://rocketmq.apache.org/docs/bestPractice/06FAQ ; {self}"
+            ),
+            Error::NoGroup(group) => format!("group not found: {group}; {self}"),
+            Error::NoMaster(broker) => format!("{WRAPPED}cannot find broker {broker}; {self}"),
+            Error::Busy(_) | Error::Call(_) if self.code() == Code::TooManyRequests => format!("flow limit; {self}"),
+            Error::Broker { code: response::POLLING_FULL, .. } => format!("polling full; {self}"),
+            // Java's Proxy passes a broker's remark on.
+            Error::Broker { code, remark } if !remark.is_empty() => {
+                format!("{remark}; the broker answers {} ({code})", response_name(*code).unwrap_or("an unknown code"))
+            }
+            _ => self.to_string(),
+        }
     }
 
     pub(super) fn code(&self) -> Code {
@@ -121,7 +151,15 @@ mod tests {
     fn what_a_broker_says_has_the_code_that_clients_know() {
         for (code, expected) in [(1, 50001), (2, 42900), (3, 50100), (16, 40300), (17, 40402), (26, 40403)] {
             let status = Error::Broker { code, remark: "the reason".to_owned() }.status();
-            assert!(status.code == expected && status.message.contains("the reason"), "{code}: {status:?}");
+            assert!(status.code == expected && status.message.starts_with("the reason"), "{code}: {status:?}");
+        }
+    }
+
+    #[test]
+    fn overload_has_javas_texts() {
+        let polling_full = Error::Broker { code: response::POLLING_FULL, remark: "NO_MESSAGE_IN_QUEUE".to_owned() };
+        for (error, text) in [(Error::Busy("limits.sessions"), "flow limit; "), (polling_full, "polling full; ")] {
+            assert!(error.status().message.starts_with(text), "{error:?}");
         }
     }
 }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::api::Code;
 use super::brokers::command;
-use super::error::require;
+use super::error::{WRAPPED, require};
 use super::{Error, Shared};
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
@@ -13,6 +13,9 @@ use crate::protocol::headers::send::SendBackRequest;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueOffset, millis};
 use crate::protocol::pop::Handle;
 use crate::protocol::topic_name::DLQ_PREFIX;
+
+/// The fields of a broker's handle.
+const HANDLE_FIELDS: usize = 8;
 
 /// The tenth field of a receipt whose time a Proxy extends.
 const RENEWED: &str = "r";
@@ -32,9 +35,15 @@ impl<'a> Receipt<'a> {
     /// # Errors
     /// When it is no receipt.
     pub fn parse(text: &'a str) -> Result<Receipt<'a>, Error> {
-        let invalid = |reason: String| Error::Refused(Code::InvalidReceiptHandle, reason);
-        let (handle, rest) = Handle::parse_with_rest(text).map_err(|error| invalid(error.to_string()))?;
-        let mut fields = rest.ok_or_else(|| invalid(format!("the receipt {text:?} has no offset")))?;
+        let invalid = |reason: &dyn fmt::Display| {
+            let error = Error::refused(Code::InvalidReceiptHandle, reason);
+            match text.trim_end_matches(' ').split(' ').count() {
+                fields @ ..HANDLE_FIELDS => error.prefixed(&format!("Parse failed, dataList size {fields}")),
+                _ => error,
+            }
+        };
+        let (handle, rest) = Handle::parse_with_rest(text).map_err(|error| invalid(&error))?;
+        let mut fields = rest.ok_or_else(|| invalid(&"the receipt has no offset"))?;
         let place = PhysicalOffset(fields.next().and_then(|place| place.parse().ok()).unwrap_or(-1));
         Ok(Receipt { handle, place, is_renewed: fields.next() == Some(RENEWED) })
     }
@@ -49,7 +58,7 @@ impl<'a> Receipt<'a> {
         require!(
             self.is_renewed || late < 0,
             InvalidReceiptHandle,
-            "the receipt expired {late} ms ago, the message is delivered again"
+            "{WRAPPED}receipt handle is expired; it ended {late} ms ago, and the message is delivered again"
         );
         Ok(())
     }
@@ -75,6 +84,11 @@ impl<'a> TransactionId<'a> {
     /// # Errors
     /// When it is no id that a Proxy of ours has made.
     pub fn parse(text: &'a str) -> Result<TransactionId<'a>, Error> {
+        require!(
+            !text.trim().is_empty(),
+            InvalidTransactionId,
+            "transaction id cannot be empty; use that of the send or the check"
+        );
         let mut fields = text.rsplitn(3, ':');
         let mut read = || {
             let place = PhysicalOffset(fields.next()?.parse().ok()?);
@@ -84,7 +98,7 @@ impl<'a> TransactionId<'a> {
         read().ok_or_else(|| {
             Error::Refused(
                 Code::InvalidTransactionId,
-                format!("{text:?} is not the transaction id of a send or a check"),
+                format!("{WRAPPED}cannot found transaction data; {text:?} is not the id of a send or a check"),
             )
         })
     }
@@ -163,7 +177,7 @@ impl<'a> Delivery<'a> {
         require!(
             self.receipt.place.0 >= 0,
             InvalidReceiptHandle,
-            "the receipt does not say where the message is stored"
+            "{WRAPPED}commit log offset is empty; the receipt does not say where the message is stored"
         );
         let topic = self.receipt.handle.source.topic(self.topic, self.group);
         let header = SendBackRequest {
@@ -196,14 +210,23 @@ impl<'a> Delivery<'a> {
     /// Clients repeat a failed ack for ever unless the receipt is called invalid, so that is said when no repetition can help.
     async fn ask(&self, shared: &Shared, question: Command) -> Result<Command, Error> {
         use response::{MESSAGE_ILLEGAL, NO_MESSAGE, TOPIC_NOT_EXIST};
+        let failed = match question.code {
+            request::ACK_MESSAGE => Some("ack failed: status is abnormal"),
+            request::CHANGE_MESSAGE_INVISIBLETIME => Some("changeInvisibleDuration failed: status is abnormal"),
+            _ => None,
+        };
         let answer =
             async { shared.brokers.ask(&shared.routes.master(self.receipt.handle.broker_name).await?, question).await };
-        answer.await.map_err(|error| match error {
-            Error::NoMaster(_) if self.may_get_a_master(shared) => error,
-            Error::NoMaster(_) | Error::Broker { code: NO_MESSAGE | MESSAGE_ILLEGAL | TOPIC_NOT_EXIST, .. } => {
-                Error::refused(Code::InvalidReceiptHandle, error)
-            }
-            other => other,
+        answer.await.map_err(|error| {
+            let is_final = match error {
+                Error::NoMaster(_) => !self.may_get_a_master(shared),
+                _ => matches!(error, Error::Broker { code: NO_MESSAGE | MESSAGE_ILLEGAL | TOPIC_NOT_EXIST, .. }),
+            };
+            let error = match (&error, failed) {
+                (Error::Broker { .. }, Some(text)) => error.prefixed(text),
+                _ => error,
+            };
+            if is_final { Error::Refused(Code::InvalidReceiptHandle, error.message()) } else { error }
         })
     }
 }

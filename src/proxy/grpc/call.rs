@@ -114,11 +114,8 @@ impl Caller {
 
     pub fn id(&self) -> Result<&str, Error> {
         let id = &*self.id;
-        require!(
-            (1..=CLIENT_ID_MAX).contains(&id.len()),
-            ClientIdRequired,
-            "the header x-mq-client-id must have 1 to {CLIENT_ID_MAX} bytes"
-        );
+        require!(!id.is_empty(), ClientIdRequired, "client id cannot be empty; set the header x-mq-client-id");
+        require!(id.len() <= CLIENT_ID_MAX, ClientIdRequired, "x-mq-client-id has more than {CLIENT_ID_MAX} bytes");
         Ok(id)
     }
 
@@ -307,7 +304,7 @@ impl From<FrameError> for Failure {
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Failure {
-        let reason = format!("{}: {error}", error.code().as_str_name());
+        let reason = format!("{} ({})", error.message(), error.code().as_str_name());
         match error.code() {
             Code::TooManyRequests => Failure::ResourceExhausted(reason),
             code if code < Code::InternalError => Failure::InvalidArgument(reason),

@@ -26,11 +26,21 @@ pub(in crate::proxy) struct Sent<'a> {
 impl<'a> Sent<'a> {
     pub fn check(message: &'a Message, topic: &str, options: &Options, now: Millis) -> Result<Sent<'a>, Error> {
         let (length, limit) = (message.body.len(), options.body_bytes);
-        require!(length > 0 || !options.refuses_empty_body, MessageBodyEmpty, "the message has no body");
-        require!(length <= limit, MessageBodyTooLarge, "the body has {length} bytes, maxMessageSize is {limit}");
-        let system = message.system_properties.as_ref().filter(|system| is_word(&system.message_id));
-        let system =
-            system.ok_or_else(|| Error::refused(Code::IllegalMessageId, format!("the message id {NO_WORD}")))?;
+        require!(
+            length > 0 || !options.refuses_empty_body,
+            MessageBodyEmpty,
+            "message body cannot be empty; see enableMessageBodyEmptyCheck"
+        );
+        require!(
+            length <= limit,
+            MessageBodyTooLarge,
+            "message body cannot exceed the max {limit}; it has {length} bytes, above maxMessageSize"
+        );
+        let system = message.system_properties.as_ref().filter(|system| !system.message_id.trim().is_empty());
+        let missing =
+            || Error::refused(Code::IllegalMessageId, "message id cannot be empty; the producer must set one");
+        let system = system.ok_or_else(missing)?;
+        require!(is_plain(&system.message_id), IllegalMessageId, "the message id has a control character");
         check_user_part(message, system, options)?;
         check_system_part(system, options, now)?;
         let born = system.born_timestamp.map_or(now, Timestamp::millis);
@@ -63,9 +73,13 @@ impl<'a> Sent<'a> {
 
 pub(in crate::proxy) fn check_lite_topic(name: &str, options: &Options) -> Result<(), Error> {
     let limit = options.lite_topic_bytes;
-    let is_name = (1..=limit).contains(&name.len())
-        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
-    require!(is_name, IllegalLiteTopic, "a lite topic has 1 to {limit} letters, digits, _ and -, unlike {name:?}");
+    require!(!name.trim().is_empty(), IllegalLiteTopic, "lite topic {BLANK}; it is {name:?}");
+    require!(name.len() <= limit, IllegalLiteTopic, "lite topic exceed the max size {limit}; see maxLiteTopicSize");
+    require!(
+        name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte)),
+        IllegalLiteTopic,
+        "lite topic can only contain alphanumeric characters, hyphens(-), and underscores(_); it is {name:?}"
+    );
     Ok(())
 }
 
@@ -75,7 +89,8 @@ fn level_for(levels: &DelayLevels, delay: i64) -> usize {
     levels.clone().filter(|(time, _)| *time > delay).min().or(levels.max()).map_or(0, |(_, level)| level)
 }
 
-const NO_WORD: &str = "is blank or has a control character";
+const BLANK: &str = "cannot be the char sequence of whitespace";
+const CONTROL: &str = "cannot contain control character";
 
 /// Control characters separate stored properties.
 fn is_plain(text: &str) -> bool {
@@ -84,46 +99,57 @@ fn is_plain(text: &str) -> bool {
     is_printable_ascii || !text.chars().any(char::is_control)
 }
 
-fn is_word(text: &str) -> bool {
-    is_plain(text) && !text.trim().is_empty()
+/// Whether an optional text is given, but has only whitespace.
+fn is_blank(text: &str) -> bool {
+    !text.is_empty() && text.trim().is_empty()
 }
 
 fn check_user_part(message: &Message, system: &SystemProperties, options: &Options) -> Result<(), Error> {
     let (count, limit) = (message.user_properties.len(), options.property_count);
-    require!(count <= limit, MessagePropertiesTooLarge, "there are {count} properties, userPropertyMaxNum is {limit}");
+    require!(
+        count <= limit,
+        MessagePropertiesTooLarge,
+        "too many user properties, max is {limit}; there are {count}, above userPropertyMaxNum"
+    );
     let tag = system.tag();
-    require!(tag.is_empty() || is_word(tag) && !tag.contains('|'), IllegalMessageTag, "the tag {tag:?} {NO_WORD} or |");
+    require!(!is_blank(tag), IllegalMessageTag, "tag {BLANK}; it is {tag:?}");
+    require!(!tag.contains('|'), IllegalMessageTag, "tag cannot contain '|'; it is {tag:?}");
+    require!(is_plain(tag), IllegalMessageTag, "tag {CONTROL}; it is {tag:?}");
     let mut bytes = tag.len();
     for (name, value) in &message.user_properties {
-        require!(!is_reserved(name), IllegalMessagePropertyKey, "the property {name} is the system's");
         require!(
-            is_plain(name) && is_plain(value),
+            !is_reserved(name),
             IllegalMessagePropertyKey,
-            "the property {name:?} has a control character"
+            "property is used by system: {name}; choose another name"
         );
+        require!(is_plain(name), IllegalMessagePropertyKey, "the key of property {CONTROL}; it is {name:?}");
+        require!(is_plain(value), IllegalMessagePropertyKey, "the value of property {CONTROL}; its key is {name:?}");
         bytes += name.len() + value.len();
     }
     for key in &system.keys {
-        require!(key.is_empty() || is_word(key), IllegalMessageKey, "the key {key:?} {NO_WORD}");
+        require!(!is_blank(key), IllegalMessageKey, "key {BLANK}; it is {key:?}");
+        require!(is_plain(key), IllegalMessageKey, "key {CONTROL}; it is {key:?}");
         bytes += key.len();
     }
     let limit = options.property_bytes;
     require!(
         bytes <= limit,
         MessagePropertiesTooLarge,
-        "properties, tag and keys have {bytes} bytes, maxUserPropertySize is {limit}"
+        "the total size of user property is too large, max is {limit}; properties, tag and keys have {bytes} bytes, \
+         above maxUserPropertySize"
     );
     Ok(())
 }
 
 fn check_system_part(system: &SystemProperties, options: &Options, now: Millis) -> Result<(), Error> {
     let (group, limit) = (system.message_group(), options.message_group_bytes);
-    require!(group.is_empty() || is_word(group), IllegalMessageGroup, "the message group {group:?} {NO_WORD}");
+    require!(!is_blank(group), IllegalMessageGroup, "message group {BLANK}; it is {group:?}");
     require!(
         limit == 0 || group.len() < limit,
         IllegalMessageGroup,
-        "a message group has fewer than {limit} bytes (maxMessageGroupSize)"
+        "message group exceed the max size {limit}; it must have fewer bytes than maxMessageGroupSize"
     );
+    require!(is_plain(group), IllegalMessageGroup, "message group {CONTROL}; it is {group:?}");
     if !system.lite_topic().is_empty() {
         check_lite_topic(system.lite_topic(), options)?;
     }
@@ -132,7 +158,7 @@ fn check_system_part(system: &SystemProperties, options: &Options, now: Millis) 
     require!(
         limit == 0 || delay <= limit,
         IllegalDeliveryTime,
-        "the delay is {delay} ms, maxDelayTimeMills is {limit}"
+        "the max delay time of message is too large, max is {limit}; it is {delay} ms, above maxDelayTimeMills"
     );
     let (wait, limit) = (
         system.orphaned_transaction_recovery_duration.map_or(0, |time| time.seconds),
@@ -141,9 +167,15 @@ fn check_system_part(system: &SystemProperties, options: &Options, now: Millis) 
     require!(
         limit == 0 || wait <= limit,
         BadRequest,
-        "the first check is to wait {wait} s, maxTransactionRecoverySecond is {limit}"
+        "the max transaction recovery time of message is too large, max is {limit}; it is {wait} s, above \
+         maxTransactionRecoverySecond"
     );
-    require!(system.priority() >= 0, BadRequest, "the priority is negative");
+    require!(
+        system.priority() >= 0,
+        BadRequest,
+        "The priority must be greater than or equal to 0; it is {}",
+        system.priority()
+    );
     require!(
         is_plain(&system.born_host) && is_plain(system.trace_context()),
         BadRequest,

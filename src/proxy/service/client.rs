@@ -74,12 +74,20 @@ async fn hear(
     session.declare(loop {
         match settings::complete(shared, settings).await {
             Err(error) if error.code() >= Code::TooManyRequests && may_wait() => tokio::time::sleep(pause).await,
-            outcome => break outcome?,
+            outcome => break outcome.map_err(settings_refused)?,
         }
     });
     session.announce(shared, shared.steady());
     said.status = Some(Code::Ok.into());
     responses.send(&*said).await
+}
+
+/// Java's Proxy has one prefix for every failure of settings, except for those that have no content.
+fn settings_refused(error: Error) -> Error {
+    match error.code() {
+        Code::UnrecognizedClientType => error,
+        code => Error::Refused(code, format!("process client telemetryCommand failed. {}", error.message())),
+    }
 }
 
 /// Succeeds whether or not the client has sent its settings to this Proxy.
@@ -90,7 +98,10 @@ pub(in crate::proxy) async fn heartbeat(
     let session = caller.session()?;
     match request.client_type() {
         ClientType::Unspecified if !session.is_listening() => {
-            return Err(Error::refused(Code::UnrecognizedClientType, "the client has no type that is known here"));
+            return Err(Error::refused(
+                Code::UnrecognizedClientType,
+                "cannot find client settings for this client; it has no telemetry here, and its heartbeat names no type",
+            ));
         }
         ClientType::Unspecified | ClientType::Producer => {}
         // Another Proxy may be renewing its messages, and asks the brokers whether it is alive.

@@ -1,6 +1,7 @@
 //! A consumer's filter as brokers take it. Pure.
 
 use crate::protocol::body::heartbeat::SubscriptionData;
+use crate::protocol::filter::FilterError;
 use crate::protocol::ids::Millis;
 use crate::protocol::java_hash::string_hash;
 use crate::protocol::properties::key;
@@ -29,9 +30,12 @@ pub(super) fn subscription(
         ..SubscriptionData::default()
     };
     if kind == FilterType::Sql {
-        sql92::Filter::parse(text).map_err(|error| Error::refused(Code::IllegalFilterExpression, error))?;
+        require!(!text.is_empty(), IllegalFilterExpression, "Expression can't be null! SQL92; the filter is empty");
+        // In Java it is the broker that parses the expression, and this is its text.
+        sql92::Filter::parse(text)
+            .map_err(|error| illegal(&error).prefixed("parse the consumer's subscription failed"))?;
         wanted.expression_type = "SQL92".to_owned();
-    } else if filter::tag_codes(text).map_err(|error| Error::refused(Code::IllegalFilterExpression, error))?.is_none() {
+    } else if filter::tag_codes(text).map_err(illegal_tags)?.is_none() {
         wanted.sub_string = "*".to_owned();
     } else {
         for tag in text.split("||").map(str::trim).filter(|tag| !tag.is_empty()) {
@@ -40,6 +44,17 @@ pub(super) fn subscription(
         }
     }
     Ok(wanted)
+}
+
+fn illegal(reason: &impl ToString) -> Error {
+    Error::Refused(Code::IllegalFilterExpression, reason.to_string())
+}
+
+fn illegal_tags(error: FilterError) -> Error {
+    match error {
+        FilterError::Empty(_) => illegal(&error).prefixed("subString split error"),
+        FilterError::TooMany(_) => illegal(&error),
+    }
 }
 
 /// Brokers compare only the hashes of tags.

@@ -22,7 +22,9 @@ pub(in crate::proxy) async fn sync_lite(
     request: &api::SyncLiteSubscriptionRequest,
 ) -> Result<api::SyncLiteSubscriptionResponse, Error> {
     let (shared, topic, name) = (caller.shared(), topic_of(&request.topic)?, group_of(&request.group)?);
-    let action = match Action::try_from(request.action).map_err(|error| Error::refused(Code::BadRequest, error))? {
+    let unknown =
+        |error| Error::refused(Code::BadRequest, error).prefixed("unknown LiteSubscriptionAction: UNRECOGNIZED");
+    let action = match Action::try_from(request.action).map_err(unknown)? {
         Action::PartialAdd => LiteAction::PartialAdd,
         Action::PartialRemove => LiteAction::PartialRemove,
         Action::CompleteAdd => LiteAction::CompleteAdd,
@@ -36,7 +38,7 @@ pub(in crate::proxy) async fn sync_lite(
     require!(
         count <= quota + QUOTA_SLACK,
         LiteSubscriptionQuotaExceeded,
-        "these are {count} lite topics, lite.sub.client.quota of {name} is {quota}"
+        "lite subscription quota exceeded: {quota}; these are {count} lite topics, see lite.sub.client.quota of {name}"
     );
     let change = LiteSubscription {
         action,
@@ -71,8 +73,13 @@ pub(super) async fn unsubscribe(caller: &Caller, session: &Arc<Session>) {
 }
 
 pub(super) fn check_parent(group: &Group, topic: &str) -> Result<(), Error> {
-    let (name, parent) = (&group.0.group_name, group.lite_parent().unwrap_or_default());
-    require!(parent == topic, IllegalTopic, "lite.bind.topic of the group {name} is {parent:?}, not {topic}");
+    let (name, parent) = (&group.0.group_name, group.lite_parent());
+    require!(
+        parent == Some(topic),
+        IllegalTopic,
+        "lite group {name} is expected to bind topic {}, but actual is {topic}; see lite.bind.topic of the group",
+        parent.unwrap_or("null")
+    );
     Ok(())
 }
 

@@ -28,10 +28,10 @@ pub(super) use send::{end_transaction, recall, send};
 use std::time::Duration;
 
 use super::api::{self, Code, Resource, Status};
-use super::error::require;
+use super::error::{WRAPPED, require};
 use super::{Error, Shared};
 use crate::protocol::ids::millis;
-use crate::protocol::topic_name::{self, SYSTEM_GROUP_PREFIX};
+use crate::protocol::topic_name::{self, GROUP_LENGTH_MAX, NameError, SYSTEM_GROUP_PREFIX, TOPIC_LENGTH_MAX};
 
 /// Messages of one send, and receipts of one ack.
 pub(super) const BATCH_MAX: usize = 1_024;
@@ -39,31 +39,61 @@ pub(super) const BATCH_MAX: usize = 1_024;
 /// Bytes of a namespace or a host, which a route repeats for each queue.
 const NAME_MAX: usize = 255;
 
+const ILLEGAL_CHARACTERS: &str =
+    "contains illegal characters, allowing only ^[%|a-zA-Z0-9_-]+$; these are letters, digits, %, |, _ and -";
+
 fn topic_of(topic: &Option<Resource>) -> Result<&str, Error> {
-    checked_topic(topic.as_ref().ok_or_else(|| Error::refused(Code::IllegalTopic, "the request names no topic"))?)
+    let missing = || Error::refused(Code::IllegalTopic, "The specified topic is blank; the request names no topic");
+    checked_topic(topic.as_ref().ok_or_else(missing)?)
 }
 
 fn checked_topic(Resource { resource_namespace, name }: &Resource) -> Result<&str, Error> {
-    topic_name::check_topic(name).map_err(|error| Error::refused(Code::IllegalTopic, error))?;
-    require!(!topic_name::is_system(name), IllegalTopic, "the topic {name} is the system's");
+    topic_name::check_topic(name).map_err(|error| {
+        let reason = match error {
+            NameError::Blank { .. } => "The specified topic is blank; the request names no topic".to_owned(),
+            _ if name.chars().count() > TOPIC_LENGTH_MAX => {
+                format!(
+                    "The specified topic is longer than topic max length {TOPIC_LENGTH_MAX}.; it has {} bytes",
+                    name.len()
+                )
+            }
+            _ => format!("The specified topic[{name}] {ILLEGAL_CHARACTERS}"),
+        };
+        Error::Refused(Code::IllegalTopic, reason)
+    })?;
+    require!(!topic_name::is_system(name), IllegalTopic, "cannot access system topic; {name} is reserved");
     require!(resource_namespace.len() <= NAME_MAX, IllegalTopic, "a namespace has at most {NAME_MAX} bytes");
     Ok(name)
 }
 
 fn group_of(group: &Option<Resource>) -> Result<&str, Error> {
     let name = group.as_ref().map_or("", |group| &group.name);
-    topic_name::check_group(name).map_err(|error| Error::refused(Code::IllegalConsumerGroup, error))?;
-    require!(!name.starts_with(SYSTEM_GROUP_PREFIX), IllegalConsumerGroup, "the group {name} is the system's");
+    topic_name::check_group(name).map_err(|error| {
+        let reason = match error {
+            NameError::Blank { .. } => "the specified group is blank; the request names no group".to_owned(),
+            _ if name.chars().count() > GROUP_LENGTH_MAX => format!(
+                "the specified group[{name}] is longer than group max length: {GROUP_LENGTH_MAX}.; it has {} bytes",
+                name.len()
+            ),
+            _ => format!("the specified group[{name}] {ILLEGAL_CHARACTERS}"),
+        };
+        Error::Refused(Code::IllegalConsumerGroup, reason)
+    })?;
+    require!(
+        !name.starts_with(SYSTEM_GROUP_PREFIX),
+        IllegalConsumerGroup,
+        "cannot use system consumer group; names that start with {SYSTEM_GROUP_PREFIX} are reserved"
+    );
     Ok(name)
 }
 
 fn invisible_millis(shared: &Shared, asked: Option<api::Duration>, min: Duration) -> Result<i64, Error> {
     let (asked, min, max) = (asked.map_or(0, api::Duration::millis), millis(min), millis(shared.options.invisible_max));
-    require!(asked >= min, IllegalInvisibleTime, "the invisible time is {asked} ms, the least is {min}");
+    require!(asked >= min, IllegalInvisibleTime, "the invisibleTime is too small. min is {min}; it is {asked} ms");
     require!(
         max == 0 || asked <= max,
         IllegalInvisibleTime,
-        "the invisible time is {asked} ms, maxInvisibleTimeMills is {max}"
+        "the invisibleTime is too large. max is {max}; it is {asked} ms, above maxInvisibleTimeMills"
     );
     Ok(asked)
 }
@@ -71,7 +101,20 @@ fn invisible_millis(shared: &Shared, asked: Option<api::Duration>, min: Duration
 /// The route has no master that may be read or written; perhaps the next one has.
 fn no_queue(shared: &Shared, topic: &str, kind: &str) -> Error {
     shared.routes.expire();
-    Error::Refused(Code::Forbidden, format!("no master has a {kind} queue of {topic}"))
+    Error::Refused(Code::Forbidden, format!("no {kind} queue; no master has one of {topic}"))
+}
+
+/// The same for a send or a poll, where Java's text has a prefix.
+fn no_queue_to_use(shared: &Shared, topic: &str, kind: &str) -> Error {
+    Error::Refused(Code::Forbidden, format!("{WRAPPED}{}", no_queue(shared, topic, kind)))
+}
+
+/// Where Java's Proxy sums up the failures of entries, its message is the name of their code.
+fn summarized(status: Status) -> Status {
+    match status.code() {
+        Code::Ok | Code::MultipleResults => status,
+        code => Status { message: format!("{}; {}", code.as_str_name(), status.message), ..status },
+    }
 }
 
 /// The status of a call whose entries have these.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{BATCH_MAX, group_of, invisible_millis, overall, topic_of};
+use super::{BATCH_MAX, group_of, invisible_millis, overall, summarized, topic_of};
 use crate::proxy::api::{self, Code};
 use crate::proxy::error::require;
 use crate::proxy::grpc::Caller;
@@ -15,7 +15,8 @@ pub(in crate::proxy) async fn acknowledge(
     request: &api::AckMessageRequest,
 ) -> Result<api::AckMessageResponse, Error> {
     let (shared, topic, group) = (caller.shared(), topic_of(&request.topic)?, group_of(&request.group)?);
-    require!((1..=BATCH_MAX).contains(&request.entries.len()), BadRequest, "an ack has 1 to {BATCH_MAX} entries");
+    require!(!request.entries.is_empty(), BadRequest, "ack message result is empty; the request has no entry");
+    require!(request.entries.len() <= BATCH_MAX, BadRequest, "an ack has at most {BATCH_MAX} entries");
     let mut entries = Vec::with_capacity(request.entries.len());
     for entry in &request.entries {
         let done = async {
@@ -29,7 +30,8 @@ pub(in crate::proxy) async fn acknowledge(
             receipt_handle: entry.receipt_handle.clone(),
         });
     }
-    Ok(api::AckMessageResponse { status: overall(entries.iter().flat_map(|entry| &entry.status)), entries })
+    let status = overall(entries.iter().flat_map(|entry| &entry.status)).map(summarized);
+    Ok(api::AckMessageResponse { status, entries })
 }
 
 pub(in crate::proxy) async fn change_invisible(

@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::SemaphorePermit;
 
-use super::{filter, group_of, invisible_millis, lite, no_queue, popped, topic_of};
+use super::{filter, group_of, invisible_millis, lite, no_queue_to_use, popped, topic_of};
 use crate::config::Proxy as Options;
 use crate::protocol::body::heartbeat::SubscriptionData;
 use crate::protocol::codes::{request, response};
@@ -106,7 +106,7 @@ impl<'a> Poll<'a> {
         let places = places(caller)?;
         let route = shared.routes.topic(topic).await?;
         let broker = queue.and_then(|queue| queue.broker.as_ref()).map_or("", |broker| &broker.name);
-        let mut master = route.to_read(broker).ok_or_else(|| no_queue(shared, topic, "readable"))?;
+        let mut master = route.to_read(broker).ok_or_else(|| no_queue_to_use(shared, topic, "readable"))?;
         let group = catalogue::group(shared, group_name, Some(&route), AGE).await?;
         let is_lite = group.lite_parent().is_some();
         if is_lite {
@@ -116,7 +116,7 @@ impl<'a> Poll<'a> {
         require!(
             caller.peer.responses.held() < UNREAD_MAX,
             TooManyRequests,
-            "the client has not read the messages that it got"
+            "flow limit; the client has not read the messages that it got"
         );
         session.observe(Some(group_name), is_lite, &wanted);
         let mut wait = wait(&shared.options, request.long_polling_timeout, caller.time_left())?;
@@ -204,7 +204,13 @@ impl<'a> Poll<'a> {
         let link = self.session.link(self.caller.shared(), master).await?;
         let explained = |error| match error {
             Error::Broker { code: response::PULL_NOT_FOUND | response::POLLING_TIMEOUT, .. } => nothing(),
-            _ if self.session.has_ended() => nothing(),
+            _ if self.session.has_ended() => {
+                let id = self.caller.id().unwrap_or_default();
+                Error::Refused(
+                    Code::MessageNotFound,
+                    format!("The client [{id}] is disconnected.; its session has ended"),
+                )
+            }
             other => other,
         };
         let call =
@@ -341,14 +347,14 @@ impl<'a> Poll<'a> {
         let (mut out, mut charge) =
             (Vec::with_capacity(body.len() + 256 * taken.len()), self.caller.peer.responses.charge());
         append(Content::Status(Code::Ok.into()), &mut out);
-        let (mut count, mut why_none) = (0, nothing());
+        let (mut count, mut why_none) = (0, None);
         for (record, delivery) in taken {
             let mut message = message::delivered(record, body, self.topic.clone(), self.caller.language);
             let system = message.system_properties.get_or_insert_default();
             system.receipt_handle = Some(delivery.receipt.text());
             system.invisible_duration = Some(api::Duration::of_millis(delivery.receipt.handle.invisible_time));
             if let Err(error) = charge.grow(record.bytes.len().max(message.body.len())) {
-                why_none = error;
+                why_none = Some(error);
                 break;
             }
             if self.auto_renew && !self.session.lease(delivery, self.caller.peer.remote, shared.steady()) {
@@ -358,7 +364,9 @@ impl<'a> Poll<'a> {
             count += 1;
         }
         append(Content::DeliveryTimestamp(shared.wall().into()), &mut out);
-        (count, if count > 0 { Ok(charge.attach(out)) } else { Err(why_none) })
+        let no_match =
+            || Error::refused(Code::MessageNotFound, "no match message; the broker had none for this consumer");
+        (count, if count > 0 { Ok(charge.attach(out)) } else { Err(why_none.unwrap_or_else(no_match)) })
     }
 
     async fn give_back(&self, taken: &[Taken<'_>]) {
@@ -377,9 +385,14 @@ async fn check_leases(caller: &Caller, session: &Arc<Session>, is_lite: bool) ->
         require!(
             !is_lite || held <= shared.options.lite_unacknowledged,
             Forbidden,
-            "the client holds {held} messages, more than maxLiteRenewNumPerChannel"
+            "The client [{}] has too many unacked messages. Unacked count: {held}; the limit is maxLiteRenewNumPerChannel",
+            caller.id()?
         );
-        require!(held < LEASES_MAX, TooManyRequests, "the client holds {held} messages that it has not acknowledged");
+        require!(
+            held < LEASES_MAX,
+            TooManyRequests,
+            "flow limit; the client holds {held} messages that it has not acknowledged"
+        );
         Ok(())
     };
     if check().is_ok() {
@@ -400,7 +413,11 @@ fn places(caller: &Caller) -> Result<[SemaphorePermit<'_>; 2], Error> {
 /// How long the broker is to hold the poll. The configured minimum applies only if the deadline leaves room for it.
 fn wait(options: &Options, asked: Option<api::Duration>, left: Option<Duration>) -> Result<Duration, Error> {
     let left = left.unwrap_or(Duration::MAX);
-    require!(!left.is_zero(), IllegalPollingTime, "the deadline of the call has passed");
+    require!(
+        !left.is_zero(),
+        IllegalPollingTime,
+        "The deadline time remaining is not enough for polling, please check network condition; the deadline has passed"
+    );
     let longest = left.saturating_sub(DEADLINE_MARGIN).min(options.poll_max);
     let shortest = Some(options.poll_min.min(options.poll_max)).filter(|min| *min <= longest).unwrap_or_default();
     let asked = asked.map_or(longest, |asked| Duration::from_millis(asked.millis().max(0).unsigned_abs()));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{no_queue, overall, topic_of};
+use super::{no_queue_to_use, overall, summarized, topic_of};
 use crate::protocol::body::heartbeat::SubscriptionData;
 use crate::protocol::codes::request;
 use crate::protocol::command::{Command, Serialization};
@@ -12,7 +12,7 @@ use crate::protocol::recall::RecallHandle;
 use crate::protocol::{message_id, sys_flag, topic_name};
 use crate::proxy::api::{self, Code, MessageType, SendResultEntry, TransactionResolution, TransactionSource};
 use crate::proxy::brokers::command;
-use crate::proxy::error::require;
+use crate::proxy::error::{WRAPPED, require};
 use crate::proxy::grpc::Caller;
 use crate::proxy::message::Sent;
 use crate::proxy::routes::{AGE, Route};
@@ -30,11 +30,15 @@ pub(in crate::proxy) async fn send(
     let first = request
         .messages
         .first()
-        .ok_or_else(|| Error::refused(Code::MessageCorrupted, "there is no message to send"))?;
+        .ok_or_else(|| Error::refused(Code::MessageCorrupted, "no message to send; the request is empty"))?;
     let topic = topic_of(&first.topic)?;
     let mut messages = Vec::with_capacity(request.messages.len());
     for message in &request.messages {
-        require!(message.topic == first.topic, MessageCorrupted, "the messages of one send have different topics");
+        require!(
+            message.topic == first.topic,
+            MessageCorrupted,
+            "topic in message is not same; the messages of one send must have one topic"
+        );
         messages.push(Sent::check(message, topic, &shared.options, shared.wall())?);
     }
     let route = shared.routes.topic(topic).await?;
@@ -47,21 +51,45 @@ pub(in crate::proxy) async fn send(
         if status.code() == Code::Ok {
             match store(caller, topic, &route, message).await {
                 Ok(stored) => entry = stored,
-                Err(error) => status = error.status(),
+                Err(error) => status = failure_status(&error),
             }
         }
         entries.push(SendResultEntry { status: Some(status.clone()), message_id: message.id.to_owned(), ..entry });
     }
-    Ok(api::SendMessageResponse { status: overall(entries.iter().flat_map(|entry| &entry.status)), entries })
+    Ok(api::SendMessageResponse { status: status_of(&entries), entries })
+}
+
+fn status_of(entries: &[SendResultEntry]) -> Option<api::Status> {
+    let status = overall(entries.iter().flat_map(|entry| &entry.status))?;
+    Some(if send_status(status.code()).is_some() { summarized(status) } else { status })
+}
+
+fn failure_status(error: &Error) -> api::Status {
+    match send_status(error.code()) {
+        Some(name) => error.prefixed(&format!("send message failed, sendStatus={name}")).status(),
+        None => error.status(),
+    }
+}
+
+/// Java's `SendStatus` of a message that may be stored, but not as safely as its broker promises.
+fn send_status(code: Code) -> Option<&'static str> {
+    match code {
+        Code::MasterPersistenceTimeout => Some("FLUSH_DISK_TIMEOUT"),
+        Code::SlavePersistenceTimeout => Some("FLUSH_SLAVE_TIMEOUT"),
+        Code::HaNotAvailable => Some("SLAVE_NOT_AVAILABLE"),
+        _ => None,
+    }
 }
 
 async fn check_type(shared: &Shared, topic: &str, route: &Route, kind: MessageType) -> Result<(), Error> {
     if shared.options.checks_message_type && !topic_name::is_retry(topic) && !topic_name::is_dlq(topic) {
         let (types, name) = (catalogue::types(shared, topic, route, AGE).await?, kind.as_str_name());
+        let expected = if let [only] = types { only.as_str_name() } else { "MIXED" };
         require!(
             types.contains(&kind),
             MessagePropertyConflictWithType,
-            "{topic} takes no {name} messages: mqadmin updateTopic -a +message.type={name} makes a topic that does"
+            "{WRAPPED}TopicMessageType validate failed, the expected type is {expected}, but actual type is {name}; \
+             mqadmin updateTopic -a +message.type={name} makes a topic that takes such messages"
         );
     }
     Ok(())
@@ -73,7 +101,7 @@ async fn store(caller: &Caller, topic: &str, route: &Route, message: &Sent<'_>) 
         Some(key) => placement::queue_of(shared, topic, route, key).await?,
         None => route.next_queue(&|master| shared.brokers.is_well(master)),
     };
-    let (master, queue_id) = queue.ok_or_else(|| no_queue(shared, topic, "writable"))?;
+    let (master, queue_id) = queue.ok_or_else(|| no_queue_to_use(shared, topic, "writable"))?;
     let is_transaction = message.kind == MessageType::Transaction;
     if is_transaction {
         caller.session()?.observe(
@@ -149,12 +177,32 @@ pub(in crate::proxy) async fn recall(
     let (shared, topic) = (caller.shared(), topic_of(&request.topic)?);
     let route = shared.routes.topic(topic).await?;
     check_type(shared, topic, &route, MessageType::Delay).await?;
-    let broker =
-        RecallHandle::decode(&request.recall_handle).map_err(|error| Error::refused(Code::BadRequest, error))?.broker;
+    let invalid = |error| Error::Refused(Code::BadRequest, format!("{WRAPPED}{error}; use that of the send"));
+    let broker = RecallHandle::decode(&request.recall_handle).map_err(invalid)?.broker;
     let share = route.shares.iter().find(|share| *share.master.name == broker);
-    let share = share.ok_or_else(|| Error::refused(Code::BadRequest, Error::NoMaster(broker)))?;
+    let share = share.ok_or_else(|| Error::Refused(Code::BadRequest, Error::NoMaster(broker).message()))?;
     let header = RecallRequest { producer_group: Some(topic), topic, recall_handle: &request.recall_handle };
     let answer = shared.brokers.ask(&share.master, command(request::RECALL_MESSAGE, |ext| header.encode(ext))).await?;
     let message_id = RecallResponse::decode(&answer.ext).map_err(Error::unreadable)?.msg_id.to_owned();
     Ok(api::RecallMessageResponse { status: None, message_id })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::codes::response;
+
+    #[test]
+    fn a_send_that_is_not_safe_has_javas_texts() {
+        for (code, of_entry, of_call) in [
+            (response::FLUSH_DISK_TIMEOUT, "FLUSH_DISK_TIMEOUT", "MASTER_PERSISTENCE_TIMEOUT; "),
+            (response::FLUSH_SLAVE_TIMEOUT, "FLUSH_SLAVE_TIMEOUT", "SLAVE_PERSISTENCE_TIMEOUT; "),
+            (response::SLAVE_NOT_AVAILABLE, "SLAVE_NOT_AVAILABLE", "HA_NOT_AVAILABLE; "),
+        ] {
+            let status = failure_status(&Error::Broker { code, remark: String::new() });
+            assert!(status.message.starts_with(&format!("send message failed, sendStatus={of_entry}; ")), "{status:?}");
+            let status = status_of(&[SendResultEntry { status: Some(status), ..SendResultEntry::default() }]).unwrap();
+            assert!(status.message.starts_with(of_call), "{status:?}");
+        }
+    }
 }

@@ -33,7 +33,10 @@ pub(super) async fn complete(shared: &Shared, settings: &mut Settings) -> Result
     let (interest, policy) = match &mut settings.pub_sub {
         Some(PubSub::Publishing(publishing)) => of_producer(shared, publishing)?,
         Some(PubSub::Subscription(subscription)) => of_consumer(shared, subscription, is_lite).await?,
-        None => return Err(Error::refused(Code::UnrecognizedClientType, "the settings neither publish nor subscribe")),
+        None => {
+            let reason = "there is no publishing or subscription data in settings; a client must send one of them";
+            return Err(Error::refused(Code::UnrecognizedClientType, reason));
+        }
     };
     settings.backoff_policy = Some(policy);
     // Some clients fail without it.
@@ -78,7 +81,8 @@ async fn of_consumer(
     require!(
         is_lite == group.lite_parent().is_some(),
         IllegalConsumerGroup,
-        "{name} is of the wrong kind: groups with lite.bind.topic are for lite consumers, and only those"
+        "{} LITE mode: {name}; groups with lite.bind.topic are for lite consumers, and only those",
+        if is_lite { "regular group cannot use" } else { "lite group must use" }
     );
     if is_lite {
         topics.iter().try_for_each(|wanted| lite::check_parent(&group, &wanted.topic))?;

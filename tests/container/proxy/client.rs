@@ -174,6 +174,12 @@ impl Call {
         status.to_str().unwrap().to_owned()
     }
 
+    /// gRPC's own message for a call that has failed, still percent-encoded.
+    pub async fn failure(&mut self) -> String {
+        let trailers = timeout(DEADLINE, self.response().await.body_mut().trailers()).await.unwrap().unwrap().unwrap();
+        trailers["grpc-message"].to_str().unwrap().to_owned()
+    }
+
     /// The responses to ReceiveMessage, which must come in their order.
     pub async fn received(&mut self) -> (Code, Vec<Message>) {
         let (mut code, mut messages) = (None, Vec::new());

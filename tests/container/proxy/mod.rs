@@ -4,6 +4,7 @@ mod bad_input;
 mod balancers;
 mod client;
 mod consuming;
+mod error_texts;
 mod limits;
 mod lite;
 mod parsers;
