@@ -2,17 +2,20 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
+use metrics::SharedString;
 use serde_json::{Value, json};
 
 use super::StartError;
 use super::status::role_word;
 use crate::config;
 use crate::controller::{self, Appends, COMMIT_BOUNDS_MILLIS, GroupStatus, Status};
-use crate::dispatch::{self, Admission, AdmissionLimits, Dispatch, LATENCY_BOUNDS_MICROS, Opened};
+use crate::dispatch::{self, Admission, AdmissionLimits, Dispatch, Opened, Rpc};
 use crate::env::Env;
 use crate::observe::catalogue::{self as series, Family};
 use crate::observe::exposition::{Buckets, Exposition, Source, count};
+use crate::observe::recorder::ProcessMetrics;
 use crate::protocol::codes::response;
 use crate::protocol::requests::Port;
 use crate::raft::Role;
@@ -26,7 +29,6 @@ pub(super) const OWNER: &str = "controller";
 pub(super) struct Controller {
     pub(super) handle: controller::Handle,
     config: Arc<config::Controller>,
-    admission: Arc<Admission>,
 }
 
 impl Controller {
@@ -34,15 +36,21 @@ impl Controller {
         config: &config::Controller,
         env: &Env,
         dispatch: &Dispatch,
+        metrics: &ProcessMetrics,
     ) -> Result<(Controller, Opened), StartError> {
         let address = SocketAddr::new(config.bind, config.port());
         // A Java Controller that still runs holds nothing but its port, and its log must not be taken over yet.
         let taken = |source| dispatch::Error::Bind { owner: OWNER.into(), address, source };
         drop(remoting::bind(address, remoting::BACKLOG).map_err(taken)?);
         let handle = controller::start(config, env, dispatch.transport()).await?;
-        let admission = Admission::new(Port::Controller, AdmissionLimits::default(), Arc::clone(&env.clock));
+        let admission = Admission::observed(
+            Port::Controller,
+            AdmissionLimits::default(),
+            Arc::clone(&env.clock),
+            Some(Box::new(request_recorder(config, metrics.clone()))),
+        );
         let port = dispatch.open(&OWNER.into(), address, Some(&admission), Arc::new(handle.clone()))?;
-        Ok((Controller { handle, config: Arc::new(config.clone()), admission }, port))
+        Ok((Controller { handle, config: Arc::new(config.clone()) }, port))
     }
 
     /// Whether it is of use to brokers, and its line of /readyz.
@@ -97,9 +105,9 @@ impl Controller {
         })
     }
 
-    /// Its series, as of now.
+    /// Its series as of now, except those of requests.
     pub(super) fn source(&self) -> Source {
-        let (Controller { config, admission, .. }, status) = (self.clone(), self.handle.status());
+        let (config, status) = (Arc::clone(&self.config), self.handle.status());
         let id = config.id_of(config.me);
         Box::new(move |page| {
             let mut page = Labelled { page, base: [config.address_of(config.me), &config.group, &id] };
@@ -112,8 +120,28 @@ impl Controller {
             page.add(&series::CONTROLLER_DISK_USAGE, &[], status.file_bytes as u64);
             status.groups.iter().for_each(|group| page.add_group(group));
             page.add_appends(&status.appends);
-            page.add_requests(&admission);
         })
+    }
+}
+
+/// Records each answered request in the long-lived recorder.
+fn request_recorder(config: &config::Controller, metrics: ProcessMetrics) -> impl Fn(Rpc, Duration) + use<> {
+    let shared = |value: &str| SharedString::from_shared(value.into());
+    let base = [config.address_of(config.me), &config.group, &config.id_of(config.me)].map(shared);
+    move |rpc, took| {
+        if Port::Controller.terms(rpc.request).is_none() {
+            return;
+        }
+        let name = shared(&format!("CONTROLLER_{}", rpc.request_name().trim_start_matches("CONTROLLER_")));
+        let labels = [&base[..], &[name]].concat();
+        metrics.histogram(&series::CONTROLLER_REQUEST_LATENCY, &labels).record(took.as_micros() as f64);
+        // As in Java, a refusal with one of the Controller's own codes counts as handled.
+        let has_failed = matches!(rpc.response, response::SYSTEM_ERROR | response::SYSTEM_BUSY);
+        // Both series exist from the first request on, so that `increase` sees the first failure.
+        for (status, counts) in [("success", !has_failed), ("failed", has_failed)] {
+            let labels = [&labels[..], &[status.into()]].concat();
+            metrics.counter(&series::CONTROLLER_REQUESTS, &labels).increment(counts.into());
+        }
     }
 }
 
@@ -149,30 +177,5 @@ impl Labelled<'_> {
         let bounds = COMMIT_BOUNDS_MILLIS.map(|millis| millis * 1_000);
         let buckets = Buckets { bounds: &bounds, counts: &appends.committed, sum: count(appends.millis * 1_000) };
         self.histogram(&series::CONTROLLER_APPEND_LATENCY, &["append", "success"], buckets);
-    }
-
-    fn add_requests(&mut self, admission: &Admission) {
-        if !self.page.wants(&[&series::CONTROLLER_REQUESTS, &series::CONTROLLER_REQUEST_LATENCY]) {
-            return;
-        }
-        let mut all = admission.latencies().all();
-        all.retain(|(rpc, _)| Port::Controller.terms(rpc.request).is_some());
-        for of_code in all.chunk_by(|(one, _), (other, _)| one.request == other.request) {
-            let name = format!("CONTROLLER_{}", of_code[0].0.request_name().trim_start_matches("CONTROLLER_"));
-            let (mut counts, mut micros, mut failed) = ([0; LATENCY_BOUNDS_MICROS.len() + 1], 0, 0);
-            for (rpc, latency) in of_code {
-                let more = latency.counts();
-                counts.iter_mut().zip(more).for_each(|(sum, more)| *sum += more);
-                micros += latency.sum_micros();
-                // As in Java, a refusal with a code of the Controller's is a request that was handled.
-                if matches!(rpc.response, response::SYSTEM_ERROR | response::SYSTEM_BUSY) {
-                    failed += more.iter().sum::<u64>();
-                }
-            }
-            self.add(&series::CONTROLLER_REQUESTS, &[&name, "success"], counts.iter().sum::<u64>() - failed);
-            self.add(&series::CONTROLLER_REQUESTS, &[&name, "failed"], failed);
-            let buckets = Buckets { bounds: &LATENCY_BOUNDS_MICROS, counts: &counts, sum: count(micros) };
-            self.histogram(&series::CONTROLLER_REQUEST_LATENCY, &[&name], buckets);
-        }
     }
 }

@@ -21,7 +21,7 @@ pub(super) const PROTOCOL: &str = "remoting";
 const LOCAL_DISK: [&str; 2] = ["local", "disk"];
 
 /// Topics, groups or pairs of both that are written in one go.
-const PIECE: usize = 256;
+const PIECE: usize = 32;
 
 /// Everything one broker says of itself.
 pub(super) fn sources(owner: &Owner, broker: &Arc<Snapshot>) -> Vec<Source> {

@@ -189,9 +189,11 @@ async fn start(config: Config, outside: Outside, env: &Env) -> Result<Container,
     let dispatch = Dispatch::new(&transport, &env.tasks);
     let config = Arc::new(config);
 
+    let metrics = scrape::process_metrics(&config, env);
+
     let namesrv = start_namesrv(&config, env, &transport, &dispatch).await?;
     let controller = match &config.controller {
-        Some(options) => Some(Controller::start(options, env, &dispatch).await?),
+        Some(options) => Some(Controller::start(options, env, &dispatch, &metrics).await?),
         None => None,
     };
     let registrar = Registrar::start(&config.container.namesrv_addrs, env, &transport);
@@ -228,11 +230,13 @@ async fn start(config: Config, outside: Outside, env: &Env) -> Result<Container,
         false => None,
     };
 
-    let proxy = config.proxy.as_ref().map(|options| Proxy::start(options, &registrar, env, &dispatch)).transpose()?;
+    let proxy =
+        config.proxy.as_ref().map(|options| Proxy::start(options, &registrar, env, &dispatch, &metrics)).transpose()?;
 
     supervisor.start_all();
     // Only now: a page without brokers would say that all are ready.
-    let scrape = Scrape::new(supervisor.clone(), registrar.clone(), (dispatch.clone(), members.clone()), env, &config);
+    let scrape =
+        Scrape::new(supervisor.clone(), registrar.clone(), (dispatch.clone(), members.clone()), env, &config, metrics);
     let scrape = scrape.with_proxy(proxy.as_ref().map(Proxy::figures));
     let scrape = scrape.with_controller(controller.as_ref().map(|(controller, _)| controller.clone()));
     let pages = pages::Pages::new(supervisor.clone(), registrar.clone(), env, scrape);

@@ -9,8 +9,9 @@ use crate::broker::{RaftStatus, ReplicaRole, ReplicaStatus, Snapshot};
 use crate::config::Config;
 use crate::dispatch::{Admission, Dispatch, LATENCY_BOUNDS_MICROS, Lane};
 use crate::env::{Env, Process, TaskKind, Usage};
-use crate::observe::catalogue::{self as series, Family};
+use crate::observe::catalogue as series;
 use crate::observe::exposition::{Buckets, Exposition, Format, Owner, Rendering, Source, count};
+use crate::observe::recorder::ProcessMetrics;
 use crate::proxy;
 use crate::raft::Role;
 use crate::remoting::{CloseReason, Counters};
@@ -22,8 +23,23 @@ use super::supervisor::Supervisor;
 use crate::cluster::members::Members;
 use crate::cluster::registration::Registrar;
 
+/// The container's long-lived recorder. Without `[http]` nobody could read it, so it records nothing.
+pub(super) fn process_metrics(config: &Config, env: &Env) -> ProcessMetrics {
+    if config.http.is_none() {
+        return ProcessMetrics::default();
+    }
+    let seconds = LATENCY_BOUNDS_MICROS.map(|micros| Duration::from_micros(micros).as_secs_f64());
+    let metrics = ProcessMetrics::new(vec![
+        (&series::PROXY_CALL_SECONDS, seconds.into()),
+        (&series::CONTROLLER_REQUEST_LATENCY, LATENCY_BOUNDS_MICROS.map(count).into()),
+    ]);
+    metrics.start_upkeep(env);
+    metrics
+}
+
 /// Where a page of metrics comes from.
 pub(super) struct Scrape {
+    metrics: ProcessMetrics,
     supervisor: Supervisor,
     registrar: Registrar,
     dispatch: Dispatch,
@@ -41,8 +57,10 @@ impl Scrape {
         (dispatch, members): (Dispatch, Members),
         env: &Env,
         config: &Arc<Config>,
+        metrics: ProcessMetrics,
     ) -> Scrape {
         Scrape {
+            metrics,
             supervisor,
             registrar,
             dispatch,
@@ -91,9 +109,15 @@ impl Scrape {
         }
         sources.extend(self.controller.as_ref().map(Controller::source));
         sources.push(self.own_ports());
-        sources.push(self.process(left_out));
-        sources.extend(self.proxy.as_ref().map(|proxy| proxy.source(!self.config.brokers.is_empty())));
-        Rendering::new(format, sources)
+        sources.push(self.name_servers());
+        self.record_shared_resources();
+        self.record_members();
+        self.metrics.gauge(&series::SERIES_LEFT_OUT, &[]).set(count(left_out as u64));
+        sources.extend(self.record_process());
+        if let Some(proxy) = &self.proxy {
+            proxy.record(!self.config.brokers.is_empty());
+        }
+        Rendering::new(format, &self.metrics, sources)
     }
 
     /// Every broker with its figures, if it serves and gives them in time.
@@ -136,55 +160,65 @@ impl Scrape {
         Box::new(move |page| ports.iter().for_each(|(owner, name, counters)| add_port(page, owner, name, counters)))
     }
 
-    /// What belongs to no broker and no port.
-    fn process(&self, left_out: usize) -> Source {
-        let transport = self.dispatch.transport();
-        let mut values = vec![
-            (&series::OPEN_CONNECTIONS, String::new(), count(transport.open_connections())),
-            (&series::REQUEST_BYTES, String::new(), count(transport.request_bytes() as u64)),
-            (&series::PARTIAL_BYTES, String::new(), count(transport.partial_bytes() as u64)),
-            (&series::OUTBOUND_BYTES, String::new(), count(transport.outbound_bytes() as u64)),
-            (&series::POOL_THREADS, String::new(), count(self.config.container.limits.io_threads as u64)),
-            (&series::POOL_RUNNING, String::new(), count(self.env.pool.running() as u64)),
-            (&series::POOL_WAITING, String::new(), count(self.env.pool.waiting() as u64)),
-            (&series::POOL_SYNCS, String::new(), count(self.env.pool.synced())),
-            (&series::SERIES_LEFT_OUT, String::new(), count(left_out as u64)),
-            (&series::BUILD_INFO, env!("CARGO_PKG_VERSION").to_owned(), 1.0),
-        ];
-        self.add_members(&mut values);
-        for server in self.registrar.status() {
-            let registered = count(server.registered.len() as u64);
-            values.push((&series::NAMESERVER_REACHABLE, server.address.clone(), flag(server.reachable == Some(true))));
-            values.push((&series::NAMESERVER_REGISTERED, server.address, registered));
-        }
-        // A system without /proc has no such series.
-        if let Ok(usage) = Usage::now() {
-            values.push((&series::PROCESS_CPU, String::new(), usage.cpu.as_secs_f64()));
-            values.push((&series::PROCESS_MEMORY, String::new(), count(usage.resident_bytes)));
-            values.push((&series::PROCESS_THREADS, String::new(), count(usage.threads)));
-        }
-        if let Ok(process) = Process::now() {
-            values.push((&series::PROCESS_START, String::new(), process.started));
-            values.push((&series::PROCESS_VIRTUAL_MEMORY, String::new(), count(process.virtual_bytes)));
-            values.push((&series::PROCESS_FILES, String::new(), count(process.open_files)));
-            values.extend(process.open_files_max.map(|max| (&series::PROCESS_FILES_MAX, String::new(), count(max))));
-        }
+    /// The list of NameServers can change, so their series are not kept between scrapes.
+    fn name_servers(&self) -> Source {
+        let servers = self.registrar.status();
         Box::new(move |page| {
-            for (family, label, value) in &values {
-                let labels = [label.as_str()];
-                page.add(family, None, &labels[..family.labels.len()], *value);
+            for server in &servers {
+                page.add(&series::NAMESERVER_REACHABLE, None, &[&server.address], flag(server.reachable == Some(true)));
+                page.add(
+                    &series::NAMESERVER_REGISTERED,
+                    None,
+                    &[&server.address],
+                    count(server.registered.len() as u64),
+                );
             }
         })
     }
 
-    /// Between the members of DLedger groups.
-    fn add_members(&self, values: &mut Vec<(&'static Family, String, f64)>) {
-        let counters = self.members.counters();
-        values.push((&series::MEMBERS_STREAMS, String::new(), count(counters.streams.load(Ordering::Relaxed))));
-        let outcomes = [("delivered", &counters.delivered), ("sent", &counters.sent), ("dropped", &counters.dropped)];
-        for (outcome, letters) in outcomes {
-            values.push((&series::MEMBERS_LETTERS, outcome.to_owned(), count(letters.load(Ordering::Relaxed))));
+    /// Connections, buffers and the I/O pool.
+    fn record_shared_resources(&self) {
+        let (transport, pool) = (self.dispatch.transport(), &self.env.pool);
+        for (family, value) in [
+            (&series::OPEN_CONNECTIONS, transport.open_connections()),
+            (&series::REQUEST_BYTES, transport.request_bytes() as u64),
+            (&series::PARTIAL_BYTES, transport.partial_bytes() as u64),
+            (&series::OUTBOUND_BYTES, transport.outbound_bytes() as u64),
+            (&series::POOL_THREADS, self.config.container.limits.io_threads as u64),
+            (&series::POOL_RUNNING, pool.running() as u64),
+            (&series::POOL_WAITING, pool.waiting() as u64),
+        ] {
+            self.metrics.gauge(family, &[]).set(count(value));
         }
+        self.metrics.counter(&series::POOL_SYNCS, &[]).absolute(pool.synced());
+    }
+
+    /// Traffic between the members of DLedger groups.
+    fn record_members(&self) {
+        let counters = self.members.counters();
+        self.metrics.gauge(&series::MEMBERS_STREAMS, &[]).set(count(counters.streams.load(Ordering::Relaxed)));
+        let outcomes = [("delivered", &counters.delivered), ("sent", &counters.sent), ("dropped", &counters.dropped)];
+        for (outcome, total) in outcomes {
+            self.metrics.counter(&series::MEMBERS_LETTERS, &[outcome.into()]).absolute(total.load(Ordering::Relaxed));
+        }
+    }
+
+    /// The version and the `process_*` series, which need /proc. Returns the CPU time, which a recorder cannot hold.
+    fn record_process(&self) -> Option<Source> {
+        let gauge = |family| self.metrics.gauge(family, &[]);
+        self.metrics.gauge(&series::BUILD_INFO, &[env!("CARGO_PKG_VERSION").into()]).set(1.0);
+        if let Ok(process) = Process::now() {
+            gauge(&series::PROCESS_START).set(process.started);
+            gauge(&series::PROCESS_VIRTUAL_MEMORY).set(count(process.virtual_bytes));
+            gauge(&series::PROCESS_FILES).set(count(process.open_files));
+            if let Some(max) = process.open_files_max {
+                gauge(&series::PROCESS_FILES_MAX).set(count(max));
+            }
+        }
+        let usage = Usage::now().ok()?;
+        gauge(&series::PROCESS_MEMORY).set(count(usage.resident_bytes));
+        gauge(&series::PROCESS_THREADS).set(count(usage.threads));
+        Some(Box::new(move |page| page.fractional_counter(&series::PROCESS_CPU, usage.cpu.as_secs_f64())))
     }
 }
 

@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use crate::env::Clock;
 use crate::protocol::codes::response;
@@ -75,12 +76,16 @@ struct LaneUse {
     refused: AtomicUsize,
 }
 
+/// Is told of each answered request and how long it took.
+type Observer = Box<dyn Fn(Rpc, Duration) + Send + Sync>;
+
 /// Counts and times the requests of one broker, over all its ports, from arrival to answer.
 pub struct Admission {
     /// Whose table says which lane a request takes.
     port: Port,
     lanes: [LaneUse; Lane::ALL.len()],
     latencies: Latencies,
+    observer: Option<Observer>,
     clock: Arc<dyn Clock>,
 }
 
@@ -88,6 +93,17 @@ impl Admission {
     /// Nothing in flight.
     #[must_use]
     pub fn new(port: Port, limits: AdmissionLimits, clock: Arc<dyn Clock>) -> Arc<Admission> {
+        Admission::observed(port, limits, clock, None)
+    }
+
+    /// With an observer, latencies go to it instead of into [`Admission::latencies`].
+    #[must_use]
+    pub fn observed(
+        port: Port,
+        limits: AdmissionLimits,
+        clock: Arc<dyn Clock>,
+        observer: Option<Observer>,
+    ) -> Arc<Admission> {
         let lane = |limits| LaneUse {
             limits,
             requests: AtomicUsize::new(0),
@@ -95,7 +111,7 @@ impl Admission {
             refused: AtomicUsize::new(0),
         };
         let lanes = [lane(limits.send), lane(limits.fetch), lane(limits.control)];
-        Arc::new(Admission { port, lanes, latencies: Latencies::default(), clock })
+        Arc::new(Admission { port, lanes, latencies: Latencies::default(), observer, clock })
     }
 
     /// Requests of a lane that are not answered yet, and their bytes.
@@ -159,7 +175,11 @@ impl Gate for Admission {
     fn leave(&self, ticket: &Ticket, left: Left) {
         self.count_out(ticket.lane, ticket.bytes);
         let took = self.clock.monotonic().saturating_sub(ticket.entered);
-        self.latencies.record(Rpc::new(ticket.code, left), took);
+        let rpc = Rpc::new(ticket.code, left);
+        match &self.observer {
+            Some(observer) => observer(rpc, took),
+            None => self.latencies.record(rpc, took),
+        }
     }
 }
 

@@ -103,7 +103,7 @@ pub struct Latency {
 }
 
 impl Latency {
-    pub(crate) fn record(&self, took: Duration) {
+    fn record(&self, took: Duration) {
         let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         let bucket = LATENCY_BOUNDS_MICROS.iter().position(|bound| micros <= *bound);
         self.buckets[bucket.unwrap_or(LATENCY_BOUNDS_MICROS.len())].fetch_add(1, Ordering::Relaxed);

@@ -378,9 +378,13 @@ Three containers were watched: b found its port taken, a lost its slave, the con
   starts, and then whoever comes first. What others have is counted under `topic="(others)"`, and the lag of a group in its other topics under
   `consumer_group="NAME", topic="(others)"`: sums are complete. `mqcontainer_series_left_out` says how many there are.
 - A broker whose disk hangs is shown with the figures it gave last, and `mqcontainer_broker_up` 0. It holds up no other broker's.
-- The page is packed with gzip, and OpenMetrics, for who asks for that.
+- The response is compressed with gzip, and has the OpenMetrics format, if the client asks for that. The order of its series is not fixed.
+- `promtool check metrics` objects only to names that Java's brokers and Controllers export too, such as those in milliseconds.
 
 ## What a scrape costs
+
+Series are recorded through the `metrics` crate and rendered by `metrics-exporter-prometheus`. A broker only counts in plain integers. A scrape copies them into
+short-lived recorders, a slice of one family at a time, and streams the text, so its memory does not grow with the size of the response.
 
 `cargo bench --bench scale -- --parts scrapes --rounds 30 --seconds 1 --warmup 0.3`, medians, on 2 cores of an AMD EPYC that were busy with other work too:
 
@@ -437,6 +441,9 @@ mod tests {
         for family in ALL {
             let counts = family.name.ends_with("_total");
             assert_eq!(counts, family.kind == Kind::Counter, "{}", family.name);
+            // The exporter does not append a suffix to a name that already ends with it.
+            let has_suffix = ["bucket", "sum", "count"].iter().any(|suffix| family.name.ends_with(suffix));
+            assert!(family.kind != Kind::Histogram || !has_suffix, "{}", family.name);
             let own =
                 family.labels.iter().filter(|label| family.scope != Scope::Process && BASE_LABELS.contains(label));
             assert_eq!(own.count(), 0, "{}", family.name);

@@ -1,17 +1,27 @@
-//! A page of metrics, made while it is read: family by family, as the formats ask, and each of all who have samples of it. So a page of any
-//! size takes as much memory as its longest piece.
+//! The response to one scrape, rendered while it is read.
+//!
+//! The exporter cannot remove a series, and it copies all series of a recorder to render them. So whatever belongs to a
+//! broker, port, topic or group is recorded in short-lived recorders: each takes a slice of one family, is rendered, and
+//! is dropped. Families stay contiguous, as both formats require, and a response of any size needs the memory of one slice.
 
-use std::fmt::{Display, Write};
+use std::fmt::Display;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use metrics::{Key, Label, Recorder, SharedString};
+use metrics_exporter_prometheus::formatting::{write_help_line, write_metric_line, write_type_line};
+use metrics_exporter_prometheus::{LabelSet, PrometheusBuilder, PrometheusRecorder};
 
-use super::catalogue::{self, BASE_LABELS, Family, Kind, Scope};
+use super::catalogue::{self, BASE_LABELS, Family, Kind};
+use super::recorder::{self, METADATA, ProcessMetrics};
 
-/// A piece of the page has so many bytes or a little more; who reads it waits for one, and others have their turn between two.
+/// A piece of the response ends after the source that reaches this size. Other tasks run between two pieces.
 const PIECE_BYTES: usize = 32 * 1024;
 
-/// How a page is written.
+/// Series in one short-lived recorder. Rendering them does not yield, so this bounds the delay for other tasks.
+const SLICE_SERIES_MAX: usize = 128;
+
+/// The format of a response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Format {
     /// The text format of Prometheus.
@@ -21,62 +31,82 @@ pub enum Format {
     OpenMetrics,
 }
 
-/// Whose samples follow.
+/// The base labels of a broker or port.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Owner {
-    /// The base labels as they are written.
-    labels: Arc<str>,
-}
+pub struct Owner(Arc<[Label]>);
 
 impl Owner {
     /// With the values of [`BASE_LABELS`].
     #[must_use]
     pub fn new(values: [&str; BASE_LABELS.len()]) -> Owner {
-        let labels = BASE_LABELS.into_iter().zip(values).map(|(name, value)| format!("{name}=\"{}\"", escaped(value)));
-        let labels: Vec<String> = labels.collect();
-        Owner { labels: labels.join(",").into() }
+        let label = |(name, value): (_, &str)| recorder::label(name, SharedString::from_shared(value.into()));
+        Owner(BASE_LABELS.into_iter().zip(values).map(label).collect())
     }
 }
 
-/// Somebody with samples. He is asked for each family, and adds what he has: the page takes what belongs to the family.
+/// Adds the samples of one component. It is called once for each family, and samples of other families are ignored.
 pub type Source = Box<dyn Fn(&mut Exposition) + Send>;
 
-/// The samples of one family.
+/// Collects the samples of one family.
 #[derive(Debug)]
 pub struct Exposition {
     family: &'static Family,
-    format: Format,
-    text: String,
-    has_samples: bool,
+    /// Whether the family's `# HELP` and `# TYPE` lines are in the output.
+    has_header: bool,
+    /// The samples that are not rendered yet, and their number.
+    slice: Option<(PrometheusRecorder, usize)>,
+    output: Output,
 }
 
-/// A histogram's numbers: how many were at most each bound, not added up, and one more for what is above all of them.
+/// A histogram that is already counted.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Buckets<'a, B> {
-    /// Upper bounds, growing.
+    /// Upper bounds, ascending.
     pub bounds: &'a [B],
-    /// Counts, one more than bounds.
+    /// The count of each bucket, not cumulative, and one more for values above all bounds.
     pub counts: &'a [u64],
     /// Sum of all values.
     pub sum: f64,
 }
 
 impl Exposition {
-    /// Whether one of these families is written now: who has thousands of samples looks before he goes through them.
+    /// Whether one of these families is being collected. A source with many samples checks this before it iterates.
     #[must_use]
     pub fn wants(&self, families: &[&'static Family]) -> bool {
         families.iter().any(|family| std::ptr::eq(*family, self.family))
     }
 
-    /// Adds a counter or gauge. `labels` are the values of the family's own labels, in its order.
+    /// Adds a gauge, or a counter with a whole value. `labels` are the values of the family's own labels, in its order.
     pub fn add(&mut self, family: &'static Family, owner: Option<&Owner>, labels: &[&str], value: f64) {
         debug_assert!(family.kind != Kind::Histogram, "{} has buckets", family.name);
-        if self.begin(family) {
-            self.line("", &label_text(family, owner, labels), None, value);
+        if !self.wants(&[family]) {
+            return;
+        }
+        let (recorder, series) = self.slice.get_or_insert_with(|| (PrometheusBuilder::new().build_recorder(), 0));
+        let key = key(family, owner, labels);
+        if family.kind == Kind::Counter {
+            debug_assert!(value >= 0.0 && value.fract() == 0.0, "{} is {value}", family.name);
+            recorder.register_counter(&key, &METADATA).absolute(value as u64);
+        } else {
+            recorder.register_gauge(&key, &METADATA).set(value);
+        }
+        *series += 1;
+        if *series == SLICE_SERIES_MAX {
+            self.render_slice();
         }
     }
 
-    /// Adds a histogram.
+    /// Adds a counter of the process that has a fraction; the counters of `metrics` are integers.
+    pub fn fractional_counter(&mut self, family: &'static Family, value: f64) {
+        debug_assert!(family.kind == Kind::Counter, "{} is no counter", family.name);
+        if self.wants(&[family]) {
+            let (mut text, labels) = (self.header(), label_set(&key(family, None, &[])));
+            write_metric_line::<&str, _>(&mut text, family.name, None, &labels, None, value, None);
+            self.output.extend(text.lines());
+        }
+    }
+
+    /// Adds a histogram. A recorder takes only raw samples, so this uses the exporter's formatting functions.
     pub fn histogram<B: Display>(
         &mut self,
         family: &'static Family,
@@ -86,71 +116,105 @@ impl Exposition {
     ) {
         debug_assert!(family.kind == Kind::Histogram, "{} has no buckets", family.name);
         debug_assert_eq!(buckets.counts.len(), buckets.bounds.len() + 1, "one bucket is above all bounds");
-        if !self.begin(family) {
+        if !self.wants(&[family]) {
             return;
         }
-        let labels = label_text(family, owner, labels);
-        let mut below = 0;
-        for (bound, number) in buckets.bounds.iter().zip(buckets.counts) {
-            below += number;
-            let mut bound = bound.to_string();
-            if self.format == Format::OpenMetrics && !bound.contains('.') {
-                bound.push_str(".0");
-            }
-            self.line("_bucket", &labels, Some(&bound), count(below));
+        let (mut text, name, labels) = (self.header(), family.name, label_set(&key(family, owner, labels)));
+        let bounds = buckets.bounds.iter().map(|bound| bound as &dyn Display).chain([&"+Inf" as &dyn Display]);
+        let mut total = 0;
+        for (bound, count) in bounds.zip(buckets.counts) {
+            total += count;
+            write_metric_line(&mut text, name, Some("bucket"), &labels, Some(("le", bound)), total, None);
         }
-        let all = count(buckets.counts.iter().sum());
-        self.line("_bucket", &labels, Some("+Inf"), all);
-        self.line("_sum", &labels, None, buckets.sum);
-        self.line("_count", &labels, None, all);
+        write_metric_line::<&str, _>(&mut text, name, Some("sum"), &labels, None, buckets.sum, None);
+        write_metric_line::<&str, _>(&mut text, name, Some("count"), &labels, None, total, None);
+        self.output.extend(text.lines());
     }
 
-    /// Whether samples of this family are wanted; before the first of them it is named.
-    fn begin(&mut self, family: &'static Family) -> bool {
-        if !self.wants(&[family]) {
-            return false;
+    /// The family's `# HELP` and `# TYPE` lines at the first call, and nothing afterwards.
+    fn header(&mut self) -> String {
+        let mut text = String::new();
+        if !std::mem::replace(&mut self.has_header, true) {
+            write_help_line(&mut text, self.family.name, None, None, self.family.help);
+            write_type_line(&mut text, self.family.name, None, None, self.family.kind.word());
         }
-        if !std::mem::replace(&mut self.has_samples, true) {
-            let name = match self.format {
-                Format::Text => family.name,
-                Format::OpenMetrics => family.name.trim_end_matches("_total"),
-            };
-            let (help, kind) = (family.help, family.kind.word());
-            let wrote = write!(self.text, "# HELP {name} {help}\n# TYPE {name} {kind}\n");
-            debug_assert!(wrote.is_ok(), "writing into a String does not fail");
-        }
-        true
+        text
     }
 
-    fn line(&mut self, suffix: &str, labels: &str, bound: Option<&str>, value: f64) {
-        let name = self.family.name;
-        let comma = if labels.is_empty() { "" } else { "," };
-        let wrote = match bound {
-            Some(bound) => writeln!(self.text, "{name}{suffix}{{{labels}{comma}le=\"{bound}\"}} {value}"),
-            None if labels.is_empty() => writeln!(self.text, "{name}{suffix} {value}"),
-            None => writeln!(self.text, "{name}{suffix}{{{labels}}} {value}"),
-        };
-        debug_assert!(wrote.is_ok(), "writing into a String does not fail");
+    fn render_slice(&mut self) {
+        let Some((recorder, _)) = self.slice.take() else { return };
+        recorder::describe(&recorder, self.family);
+        let text = recorder.handle().render();
+        let (header, mut samples): (Vec<&str>, Vec<&str>) = text.lines().partition(|line| line.starts_with('#'));
+        if !std::mem::replace(&mut self.has_header, true) {
+            self.output.extend(header);
+        }
+        // The exporter renders in hash order. Sorted lines are easier to read and compress better.
+        samples.sort_unstable();
+        self.output.extend(samples);
     }
 }
 
-/// A page, piece by piece.
+fn key(family: &Family, owner: Option<&Owner>, values: &[&str]) -> Key {
+    let values = values.iter().map(|value| SharedString::from_shared((*value).into()));
+    recorder::key(family, owner.map_or(&[], |owner| &owner.0), values)
+}
+
+fn label_set(key: &Key) -> LabelSet {
+    LabelSet::from_key_and_global(key, &Default::default())
+}
+
+/// Adapts the exporter's lines to the format of the response; the exporter does not know OpenMetrics.
+#[derive(Debug)]
+struct Output {
+    format: Format,
+    text: String,
+}
+
+impl Output {
+    fn extend<'a>(&mut self, lines: impl IntoIterator<Item = &'a str>) {
+        // OpenMetrics forbids the blank line that follows each family.
+        for line in lines.into_iter().filter(|line| !line.is_empty()) {
+            let changed = if self.format == Format::OpenMetrics { open_metrics_line(line) } else { None };
+            self.text.push_str(changed.as_deref().unwrap_or(line));
+            self.text.push('\n');
+        }
+    }
+}
+
+/// The line in OpenMetrics, if it differs: a counter's header has no `_total`, and a bucket's bound is a float.
+fn open_metrics_line(line: &str) -> Option<String> {
+    if let Some(header) = line.strip_prefix("# ") {
+        let (keyword, rest) = header.split_once(' ')?;
+        let (name, rest) = rest.split_once(' ')?;
+        return Some(format!("# {keyword} {} {rest}", name.strip_suffix("_total")?));
+    }
+    line.split_once('{').filter(|(name, _)| name.ends_with("_bucket"))?;
+    // `le` is the last label.
+    let (series, value) = line.rsplit_once("\"} ")?;
+    let (_, bound) = series.rsplit_once('"')?;
+    bound.bytes().all(|byte| byte.is_ascii_digit()).then(|| format!("{series}.0\"}} {value}"))
+}
+
+/// A response, piece by piece.
 pub struct Rendering {
     sources: Vec<Source>,
     families: std::slice::Iter<'static, &'static Family>,
-    /// Who is asked next.
+    /// The source to call next.
     source: usize,
-    now: Option<Exposition>,
+    /// `None` after the last piece.
+    current: Option<Exposition>,
 }
 
 impl Rendering {
-    /// The samples of all of these.
+    /// The series of the long-lived recorder as of now, followed by those of the sources.
     #[must_use]
-    pub fn new(format: Format, sources: Vec<Source>) -> Rendering {
+    pub fn new(format: Format, process: &ProcessMetrics, sources: Vec<Source>) -> Rendering {
+        let mut output = Output { format, text: String::new() };
+        output.extend(process.render().lines());
         let mut families = catalogue::ALL.iter();
-        let first =
-            families.next().map(|family| Exposition { family, format, text: String::new(), has_samples: false });
-        Rendering { sources, families, source: 0, now: first }
+        let current = families.next().map(|family| Exposition { family, has_header: false, slice: None, output });
+        Rendering { sources, families, source: 0, current }
     }
 }
 
@@ -158,20 +222,22 @@ impl Iterator for Rendering {
     type Item = Bytes;
 
     fn next(&mut self) -> Option<Bytes> {
-        let mut now = self.now.take()?;
-        while now.text.len() < PIECE_BYTES {
+        let mut current = self.current.take()?;
+        while current.output.text.len() < PIECE_BYTES {
             if let Some(source) = self.sources.get(self.source) {
-                source(&mut now);
+                source(&mut current);
                 self.source += 1;
-            } else if let Some(family) = self.families.next() {
-                (now.family, now.has_samples, self.source) = (family, false, 0);
-            } else {
-                now.text.push_str(if now.format == Format::OpenMetrics { "# EOF\n" } else { "" });
-                return Some(now.text.into());
+                continue;
             }
+            current.render_slice();
+            let Some(family) = self.families.next() else {
+                let Output { format, text } = current.output;
+                return Some((if format == Format::OpenMetrics { text + "# EOF\n" } else { text }).into());
+            };
+            (current.family, current.has_header, self.source) = (family, false, 0);
         }
-        let piece = std::mem::take(&mut now.text);
-        self.now = Some(now);
+        let piece = std::mem::take(&mut current.output.text);
+        self.current = Some(current);
         Some(piece.into())
     }
 }
@@ -183,25 +249,6 @@ pub fn count(value: u64) -> f64 {
     value as f64
 }
 
-/// The value of a label, as both formats want it.
-fn escaped(value: &str) -> String {
-    value.replace('\\', "\\\\").replace('\n', "\\n").replace('"', "\\\"")
-}
-
-fn label_text(family: &'static Family, owner: Option<&Owner>, values: &[&str]) -> String {
-    debug_assert_eq!(family.labels.len(), values.len(), "labels of {}", family.name);
-    debug_assert_eq!(family.scope != Scope::Process, owner.is_some(), "owner of {}", family.name);
-    let mut text = owner.map_or_else(String::new, |owner| (*owner.labels).to_owned());
-    for (name, value) in family.labels.iter().zip(values) {
-        if !text.is_empty() {
-            text.push(',');
-        }
-        let wrote = write!(text, "{name}=\"{}\"", escaped(value));
-        debug_assert!(wrote.is_ok(), "writing into a String does not fail");
-    }
-    text
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -211,7 +258,7 @@ mod tests {
     }
 
     fn text(format: Format, sources: Vec<Source>) -> String {
-        let pieces: Vec<u8> = Rendering::new(format, sources).flatten().collect();
+        let pieces: Vec<u8> = Rendering::new(format, &ProcessMetrics::default(), sources).flatten().collect();
         String::from_utf8(pieces).unwrap()
     }
 
@@ -242,6 +289,43 @@ mod tests {
             |page| page.add(&catalogue::NAMESERVER_REACHABLE, None, &["a\"b\nc\\d"], 1.0),
             &[r#"mqcontainer_nameserver_reachable{nameserver="a\"b\nc\\d"} 1"#],
         );
+    }
+
+    #[test]
+    fn every_backslash_of_a_label_value_is_escaped() {
+        for (value, escaped) in [(r"a\\b", r"a\\\\b"), (r#"a\"b"#, r#"a\\\"b"#), ("a\\\nb\\", r"a\\\nb\\")] {
+            let source: Source = Box::new(move |page| {
+                page.add(&catalogue::REPLICA_LAG_BYTES, Some(&owner(value, "0")), &[value], 1.0);
+                let buckets = Buckets { bounds: &[1], counts: &[0, 0], sum: 0.0 };
+                page.histogram(&catalogue::STAGE_SECONDS, Some(&owner(value, "0")), &[value], buckets);
+            });
+            let page = text(Format::Text, vec![source]);
+            assert_eq!(page.matches(&format!("=\"{escaped}\"")).count(), 2 * 5, "{page}");
+        }
+    }
+
+    #[test]
+    fn cpu_seconds_keep_their_fraction() {
+        check(|page| page.fractional_counter(&catalogue::PROCESS_CPU, 0.25), &["process_cpu_seconds_total 0.25"]);
+    }
+
+    #[test]
+    fn a_recorded_histogram_is_rendered_like_a_counted_one() {
+        let family = &catalogue::PROXY_CALL_SECONDS;
+        let process = ProcessMetrics::new(vec![(family, vec![0.25, 3.0])]);
+        for seconds in [0.25, 0.125, 4.0] {
+            process.histogram(family, &["7".into(), "OK".into()]).record(seconds);
+        }
+        for (format, bound) in [(Format::Text, "3"), (Format::OpenMetrics, "3.0")] {
+            let recorded: Vec<u8> = Rendering::new(format, &process, Vec::new()).flatten().collect();
+            let buckets = Buckets { bounds: &[0.25, 3.0], counts: &[2, 0, 1], sum: 4.375 };
+            let counted = text(format, vec![Box::new(move |page| page.histogram(family, None, &["7", "OK"], buckets))]);
+            assert_eq!(String::from_utf8(recorded).unwrap(), counted);
+            for (bound, count) in [("0.25", 2), (bound, 2), ("+Inf", 3)] {
+                let line = format!("_bucket{{method=\"7\",code=\"OK\",le=\"{bound}\"}} {count}\n");
+                assert!(counted.contains(&line), "{counted}");
+            }
+        }
     }
 
     #[test]
@@ -276,7 +360,8 @@ mod tests {
                 }
             })
         };
-        let pieces: Vec<Bytes> = Rendering::new(Format::Text, (0..50).map(source).collect()).collect();
+        let pieces: Vec<Bytes> =
+            Rendering::new(Format::Text, &ProcessMetrics::default(), (0..50).map(source).collect()).collect();
         assert!(pieces.len() > 30 && pieces.iter().all(|piece| piece.len() < 2 * PIECE_BYTES), "{}", pieces.len());
         let page = String::from_utf8(pieces.concat()).unwrap();
         let values: Vec<&str> = page.lines().filter_map(|line| line.strip_prefix("# TYPE ")).collect();

@@ -44,6 +44,7 @@ use crate::cluster::registration::Registrar;
 use crate::config;
 use crate::dispatch::{self, Dispatch, Opened};
 use crate::env::{Env, TaskKind, Tasks, Tls};
+use crate::observe::recorder::ProcessMetrics;
 use crate::protocol::ids::Millis;
 use crate::remoting::{BACKLOG, Client, Transport, bind};
 
@@ -92,6 +93,7 @@ impl Proxy {
         registrar: &Registrar,
         env: &Env,
         dispatch: &Dispatch,
+        recorder: &ProcessMetrics,
     ) -> Result<Proxy, Error> {
         let owner: Arc<str> = "proxy".into();
         let tls = Tls::new(options.tls_mode, certificate::load(options, &*env.disk)?);
@@ -118,7 +120,7 @@ impl Proxy {
             long_polls: Semaphore::new(options.long_polls),
             request_bytes: budget::Budget::new("limits.request_bytes", options.request_bytes),
             response_bytes: budget::Budget::new("limits.response_bytes", options.response_bytes),
-            metrics: metrics::Metrics::default(),
+            metrics: metrics::Metrics::new(recorder.clone()),
             owner: Arc::clone(&owner),
         });
         let remoting = (options.remoting_port != 0).then(|| remoting::open(&shared, client(), dispatch)).transpose()?;

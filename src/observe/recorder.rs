@@ -1,0 +1,149 @@
+//! Recording through the `metrics` crate: keys made from the catalogue, and the long-lived recorder of a container.
+//!
+//! No recorder is installed globally, so several containers can share a process with each other and with an application
+//! that has its own metrics.
+
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use metrics::{Counter, Gauge, Histogram, Key, Label, Level, Metadata, Recorder, SharedString};
+use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusRecorder};
+
+use super::catalogue::{self, Family, Kind, Scope};
+use crate::env::{Env, TaskKind};
+
+/// The exporter keeps the raw samples of a histogram until its next upkeep or rendering.
+const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Every registration needs this; the exporter ignores it.
+pub(super) static METADATA: Metadata<'static> = Metadata::new(module_path!(), Level::INFO, None);
+
+/// A label whose value the exporter renders exactly.
+pub(super) fn label(name: &'static str, value: SharedString) -> Label {
+    // The exporter takes two backslashes for one that is already escaped.
+    if value.contains('\\') { Label::new(name, value.replace('\\', "\\\\")) } else { Label::new(name, value) }
+}
+
+/// The key of one series: the `base` labels, then the family's own labels with these values.
+pub(super) fn key(family: &Family, base: &[Label], values: impl ExactSizeIterator<Item = SharedString>) -> Key {
+    debug_assert_eq!(family.labels.len(), values.len(), "labels of {}", family.name);
+    debug_assert_eq!(family.scope == Scope::Process, base.is_empty(), "base labels of {}", family.name);
+    let own = family.labels.iter().zip(values).map(|(name, value)| label(name, value));
+    Key::from_parts(family.name, base.iter().cloned().chain(own).collect::<Vec<_>>())
+}
+
+/// Gives the recorder the family's help text.
+pub(super) fn describe(recorder: &PrometheusRecorder, family: &Family) {
+    let (name, help) = (family.name.into(), family.help.into());
+    match family.kind {
+        Kind::Counter => recorder.describe_counter(name, None, help),
+        Kind::Gauge => recorder.describe_gauge(name, None, help),
+        Kind::Histogram => recorder.describe_histogram(name, None, help),
+    }
+}
+
+/// Built on first use: the first recorder of a process calibrates a clock for up to 200 ms, which must not delay a start.
+type LazyRecorder = LazyLock<PrometheusRecorder, Box<dyn FnOnce() -> PrometheusRecorder + Send>>;
+
+/// The series that live as long as the container. A series cannot be removed from a recorder, so label values must come
+/// from a fixed set, and a family that is recorded here must not also be added to an `Exposition`.
+///
+/// The default records nothing; it is for a container without `[http]`.
+#[derive(Clone, Default)]
+pub struct ProcessMetrics(Option<Arc<LazyRecorder>>);
+
+impl ProcessMetrics {
+    /// `histograms` has the upper bucket bounds of every histogram family that will be recorded.
+    #[must_use]
+    pub fn new(histograms: Vec<(&'static Family, Vec<f64>)>) -> ProcessMetrics {
+        let build = move || {
+            let builder = histograms.iter().try_fold(PrometheusBuilder::new(), |builder, (family, bounds)| {
+                builder.set_buckets_for_metric(Matcher::Full(family.name.to_owned()), bounds)
+            });
+            debug_assert!(builder.is_ok(), "every histogram has bounds");
+            let recorder = builder.unwrap_or_default().build_recorder();
+            let families = catalogue::ALL.iter().filter(|family| family.scope == Scope::Process);
+            families.for_each(|family| describe(&recorder, family));
+            recorder
+        };
+        ProcessMetrics(Some(Arc::new(LazyLock::new(Box::new(build)))))
+    }
+
+    /// Starts the task that moves raw samples into their buckets, so that they do not pile up when nobody scrapes.
+    pub fn start_upkeep(&self, env: &Env) {
+        let Some(recorder) = self.0.clone() else { return };
+        let (tasks, pool) = (env.tasks.clone(), env.pool.clone());
+        let upkeep = async move {
+            tokio::time::sleep(UPKEEP_INTERVAL).await;
+            // The calibration spins, so it runs on the pool. If the pool is full, the next line does it.
+            let first_use = Arc::clone(&recorder);
+            let _full = pool.share(1, 1).run(move || drop(first_use.handle())).await;
+            let handle = recorder.handle();
+            loop {
+                handle.run_upkeep();
+                tokio::time::sleep(UPKEEP_INTERVAL).await;
+            }
+        };
+        drop(env.tasks.spawn(TaskKind::Http, &"metrics".into(), async move {
+            tokio::select! {
+                () = tasks.cancelled() => {}
+                () = upkeep => {}
+            }
+        }));
+    }
+
+    /// The counter with these values of the family's labels.
+    pub fn counter(&self, family: &Family, labels: &[SharedString]) -> Counter {
+        debug_assert_eq!(family.kind, Kind::Counter, "{}", family.name);
+        self.register(family, labels, PrometheusRecorder::register_counter).unwrap_or_else(Counter::noop)
+    }
+
+    /// The gauge with these values of the family's labels.
+    pub fn gauge(&self, family: &Family, labels: &[SharedString]) -> Gauge {
+        debug_assert_eq!(family.kind, Kind::Gauge, "{}", family.name);
+        self.register(family, labels, PrometheusRecorder::register_gauge).unwrap_or_else(Gauge::noop)
+    }
+
+    /// The histogram with these values of the family's labels.
+    pub fn histogram(&self, family: &Family, labels: &[SharedString]) -> Histogram {
+        debug_assert_eq!(family.kind, Kind::Histogram, "{}", family.name);
+        self.register(family, labels, PrometheusRecorder::register_histogram).unwrap_or_else(Histogram::noop)
+    }
+
+    fn register<H>(
+        &self,
+        family: &Family,
+        labels: &[SharedString],
+        register: impl FnOnce(&PrometheusRecorder, &Key, &Metadata<'_>) -> H,
+    ) -> Option<H> {
+        let recorder: &PrometheusRecorder = self.0.as_deref()?;
+        Some(register(recorder, &key(family, &[], labels.iter().cloned()), &METADATA))
+    }
+
+    /// All series in the exporter's text format.
+    pub(super) fn render(&self) -> String {
+        self.0.as_ref().map(|recorder| recorder.handle().render()).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn containers_of_one_process_do_not_share_series() {
+        let [one, other] = [(); 2].map(|()| ProcessMetrics::new(Vec::new()));
+        one.counter(&catalogue::POOL_SYNCS, &[]).increment(2);
+        one.counter(&catalogue::POOL_SYNCS, &[]).increment(3);
+        other.counter(&catalogue::POOL_SYNCS, &[]).increment(1);
+        assert!(one.render().contains("\nmqcontainer_log_syncs_total 5\n"));
+        assert!(other.render().contains("\nmqcontainer_log_syncs_total 1\n"));
+    }
+
+    #[test]
+    fn without_an_endpoint_nothing_is_recorded() {
+        let metrics = ProcessMetrics::default();
+        metrics.histogram(&catalogue::PROXY_CALL_SECONDS, &["SendMessage".into(), "OK".into()]).record(1.0);
+        assert_eq!(metrics.render(), "");
+    }
+}
