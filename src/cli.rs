@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{Arg, CommandFactory, FromArgMatches, Parser, Subcommand, value_parser};
 
 use crate::config::{self, Config, Outside, Warnings};
 use crate::container::{self, Configuration, Outcome};
@@ -28,6 +28,10 @@ const EXIT_UNSAVED: u8 = 3;
 const EXIT_FORCED: u8 = 130;
 /// The file used when none is named; the built-in one when that is not there either.
 const DEFAULT_FILE: &str = "container.toml";
+const CONFIG_HELP: &str = "The configuration: container.toml, the properties file of a Java container, broker, NameServer \
+                           or Controller, or a Proxy's rmq-proxy.json";
+/// The id of `-c` after `bench`.
+const IGNORED_CONFIG: &str = "ignored_config";
 
 /// Many RocketMQ brokers in one process, with a NameServer inside.
 ///
@@ -36,8 +40,7 @@ const DEFAULT_FILE: &str = "container.toml";
 #[derive(Parser)]
 #[command(version)]
 struct Arguments {
-    /// The configuration: container.toml, the properties file of a Java container, broker, NameServer or Controller, or a Proxy's rmq-proxy.json
-    #[arg(short, long, global = true, value_name = "FILE")]
+    #[arg(short, long, value_name = "FILE", help = CONFIG_HELP)]
     config: Option<PathBuf>,
     /// What is logged: a level or target=level,... (default: RUST_LOG, else info, on a terminal warn)
     #[arg(long, global = true, value_name = "FILTER")]
@@ -49,8 +52,10 @@ struct Arguments {
 #[derive(Subcommand)]
 enum Command {
     /// Start and serve until SIGTERM, SIGINT or SIGHUP (the default)
+    #[command(arg(config_option()))]
     Run,
     /// Validate the configuration and show what would run; exit code 0 or 1
+    #[command(arg(config_option()))]
     Check {
         /// Print every key with its default and meaning, as Markdown, instead
         #[arg(long)]
@@ -65,15 +70,20 @@ enum Command {
         #[arg(long, conflicts_with_all = ["keys", "ignored_keys", "metrics"])]
         built_in: bool,
     },
-    #[command(arg(no_configuration()))]
+    #[command(arg(ignored_config_option()))]
     Bench(Box<bench::Arguments>),
+    #[command(arg(config_option()))]
     Import(import::Arguments),
 }
 
 /// What `mqcontainer` does with the arguments of this process.
 #[must_use]
 pub fn main() -> ExitCode {
-    let arguments = Arguments::try_parse().unwrap_or_else(|error| explain(error).exit());
+    let matches = Arguments::command().try_get_matches().unwrap_or_else(|error| explain(error).exit());
+    let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    if matches.subcommand_matches("bench").is_some_and(|bench| bench.contains_id(IGNORED_CONFIG)) {
+        logs::tell("warning: -c after bench has no effect; name the cluster with --namesrv");
+    }
     let (file, log) = (arguments.config.as_deref(), arguments.log.as_deref());
     match arguments.command.unwrap_or(Command::Run) {
         Command::Run => run(file, log),
@@ -98,10 +108,16 @@ fn explain(error: clap::Error) -> clap::Error {
     }
 }
 
-/// In the place of the option that all commands have: the load generator takes none of a configuration's keys.
-fn no_configuration() -> clap::Arg {
-    let refuse = |_: &str| Err::<String, &str>("a load has no configuration; --namesrv names the cluster");
-    clap::Arg::new("config").short('c').long("config").global(true).hide(true).value_parser(refuse)
+/// `-c` after a command. It is not a global option of the program, because `bench` gives it another meaning.
+fn config_option() -> Arg {
+    let option = Arg::new("config").short('c').long("config").value_name("FILE").value_parser(value_parser!(PathBuf));
+    // Global, so that its value reaches `Arguments::config`.
+    option.global(true).help(CONFIG_HELP)
+}
+
+/// `-c` after `bench` is accepted and ignored, so that scripts written for earlier releases keep working.
+fn ignored_config_option() -> Arg {
+    config_option().id(IGNORED_CONFIG).hide(true)
 }
 
 /// Without `--namesrv` it asks the NameServer that `mqcontainer` has with the same configuration.

@@ -147,10 +147,44 @@ fn what_is_asked_wrongly_is_told_what_is_right() -> Outcome<()> {
     check(&["send", "--server-pid", ""], "is the server running");
     check(&["send", "--server-pid", "4294967295"], "--server-pid 4294967295");
     check(&["send", "--warmup", "steady"], "--server-pid");
-    check(&["send", "-c", "container.toml"], "--namesrv names the cluster");
     for command in [&["--help"][..], &["send", "--help"]] {
         let help = text(&bench(server.folder(), command).output()?).0;
         assert!(help.contains("--help") && !help.contains("--config"), "{help}");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_configuration_after_bench_is_ignored_with_a_warning() -> Outcome<()> {
+    const WARNING: &str = "warning: -c after bench has no effect";
+    let mut server = Child::start_with(&(broker_table("b0", free_port()) + PATIENT))?;
+    server.wait_until_ready()?;
+    let run = |folder: &Path, arguments: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
+        let output = command.args(arguments.split(' ')).current_dir(folder).output().unwrap();
+        assert!(output.status.success(), "{arguments}: {:?}", text(&output));
+        text(&output).1
+    };
+    // The file does not exist, so reading it would fail.
+    for arguments in [
+        "bench -c missing.toml send --warmup 0s --messages 10",
+        "bench send -c missing.toml --warmup 0s --messages 10",
+        "bench send --warmup 0s --messages 10 --config=missing.toml",
+        "bench consume --warmup 0s --duration 1s -c missing.toml",
+    ] {
+        assert!(run(server.folder(), arguments).contains(WARNING), "{arguments}");
+    }
+
+    // Before `bench`, the file names the NameServer. The other commands take it on either side.
+    let (elsewhere, file) = (tempfile::tempdir()?, server.folder().join("container.toml"));
+    let errors = run(elsewhere.path(), &format!("-c {} bench send --warmup 0s --messages 10", file.display()));
+    assert!(!errors.contains(WARNING), "{errors}");
+    for arguments in ["-c missing.toml check", "check -c missing.toml", "run -c missing.toml"] {
+        let output = Command::new(env!("CARGO_BIN_EXE_mqcontainer"))
+            .args(arguments.split(' '))
+            .current_dir(server.folder())
+            .output()?;
+        assert!(!output.status.success() && text(&output).1.contains("missing.toml"), "{arguments}");
     }
     Ok(())
 }
