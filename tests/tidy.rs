@@ -25,6 +25,10 @@ const UNFINISHED: [&str; 6] =
 /// Names under which anything could stand.
 const SHAPELESS: [&str; 8] = ["common", "util", "utils", "manager", "impl", "helper", "helpers", "misc"];
 
+/// Packages that the product's design requires. They must not be replaced by code of our own.
+const REQUIRED_PACKAGES: [&str; 7] =
+    ["tokio", "tokio-util", "toml", "serde", "crossbeam-channel", "metrics", "metrics-exporter-prometheus"];
+
 struct Source {
     /// Relative to the package.
     path: PathBuf,
@@ -221,6 +225,33 @@ fn nothing_is_unfinished_or_without_a_name() {
         }
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+/// Whether the code has a path that starts at this crate. Comments and local modules of that name do not count.
+fn uses_crate(code: &str, name: &str) -> bool {
+    let continues_path = |character: char| character.is_ascii_alphanumeric() || matches!(character, '_' | ':');
+    let mut lines = code.lines().map(|line| line.split("//").next().unwrap_or_default());
+    let prefix = format!("{name}::");
+    !code.contains(&format!("mod {name};"))
+        && lines.any(|line| line.match_indices(&prefix).any(|(at, _)| !line[..at].ends_with(continues_path)))
+}
+
+#[test]
+fn required_packages_are_dependencies_and_used() {
+    let manifest: toml::Table = include_str!("../Cargo.toml").parse().unwrap();
+    let sources = sources("src");
+    for package in REQUIRED_PACKAGES {
+        let dependency = manifest["dependencies"].get(package);
+        let is_required = dependency.is_some_and(|entry| entry.get("optional").or(entry.get("package")).is_none());
+        assert!(is_required, "{package} is missing from [dependencies], or is optional or an alias");
+        let name = package.replace('-', "_");
+        let is_used = sources.iter().any(|source| !source.is_test() && uses_crate(&source.code, &name));
+        assert!(is_used, "{package} is not used in src/");
+    }
+    assert!(uses_crate("use metrics::Key;", "metrics"));
+    for code in ["// metrics::Key", "use super::metrics::Key;", "mod metrics;\nuse metrics::Key;", "my_metrics::Key"] {
+        assert!(!uses_crate(code, "metrics"), "{code}");
+    }
 }
 
 /// The fields into which `config` reads a key: the one beside it, and those that are made of the variable it is read into.
