@@ -10,11 +10,11 @@
 //!   send consume sql92 order reply retry admin go java_namesrv store_swap replication acting controller dledger dledger_import first_example upgrade
 //!               one family of scenarios each
 //!   grpc        the gRPC clients of Java, Go, Python, Node and Rust through our Proxy; proxy_remoting: Java's older client through it
-//!   prometheus  what a Prometheus makes of our metrics, where one was built (docs/testing.md)
+//!   prometheus  what a Prometheus makes of our metrics; promtool: what its linter reports
 //! ```
 //!
 //! `INTEROP_PEER=java cargo test --test interop` runs the same scenarios against Java itself, which is how we know that they
-//! are right. Without java, mvn or go the tests say so and pass; with CI=true they fail.
+//! are right. Without java, mvn, go or prometheus the tests say so and pass; with CI=true they fail.
 
 #![allow(clippy::disallowed_methods, reason = "tests start processes and poll them")]
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed expectation is a failed test, in helpers too")]
@@ -36,6 +36,7 @@ mod order;
 mod pending;
 mod pop;
 mod prometheus;
+mod promtool;
 mod proxy_remoting;
 mod replication;
 mod reply;

@@ -53,7 +53,7 @@ struct Prometheus {
 
 impl Prometheus {
     /// Watches these addresses as the example says, with a second for each of its minutes.
-    async fn start(binary: &Path, folder: &Path, targets: &[String]) -> Outcome<Prometheus> {
+    async fn start(folder: &Path, targets: &[String]) -> Outcome<Prometheus> {
         let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/prometheus");
         let rules = fs::read_to_string(examples.join("alerts.yml"))?;
         let sooner =
@@ -71,7 +71,7 @@ impl Prometheus {
         }
         fs::write(folder.join("prometheus.yml"), text)?;
         let address = SocketAddr::from(([127, 0, 0, 1], free_ports(&[0])));
-        let mut command = Command::new(binary);
+        let mut command = Command::new("prometheus");
         command.arg("--config.file=prometheus.yml").arg("--storage.tsdb.path=data").current_dir(folder);
         let program = Program::start(
             command.arg(format!("--web.listen-address={address}")).arg("--log.level=warn"),
@@ -296,7 +296,9 @@ impl Broker {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_prometheus_loses_nothing_while_brokers_come_and_go() -> Outcome<()> {
-    let Some(binary) = toolchain::prometheus().filter(|_| peer() == Implementation::Ours) else { return Ok(()) };
+    if peer() != Implementation::Ours || !toolchain::present("prometheus", "--version") {
+        return Ok(());
+    }
     let folder = tempfile::tempdir()?;
     let broker = |name, id| Broker::new(folder.path(), name, id);
     let (a, slave, b, c, d) = (broker("a", 0)?, broker("a", 1)?, broker("b", 0)?, broker("c", 0)?, broker("d", 0)?);
@@ -306,7 +308,7 @@ async fn a_prometheus_loses_nothing_while_brokers_come_and_go() -> Outcome<()> {
     fleet.start(1, &[&b, &e])?;
     fleet.start(2, &[&c, &slave])?;
     let (killed, admin) = (fleet.instance(1), fleet.admin(2));
-    let prometheus = Prometheus::start(&binary, folder.path(), &[0, 1, 2].map(|number| fleet.instance(number))).await?;
+    let prometheus = Prometheus::start(folder.path(), &[0, 1, 2].map(|number| fleet.instance(number))).await?;
     prometheus.until("sum(mqcontainer_broker_up)", 5.0).await;
     prometheus.until("sum(mqcontainer_replicas_in_sync)", 1.0).await;
     let all_there = Instant::now();

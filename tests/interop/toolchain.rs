@@ -24,22 +24,12 @@ pub fn go() -> Option<&'static Path> {
     GO.get_or_init(|| present("go", "version").then(build_go)).as_deref()
 }
 
-/// A Prometheus 3, where somebody has built it: that takes minutes (docs/testing.md says how).
-pub fn prometheus() -> Option<PathBuf> {
-    let program = Path::new(env!("CARGO_TARGET_TMPDIR")).join("prometheus/prometheus");
-    let is_there = program.exists();
-    if !is_there {
-        eprintln!("SKIPPED: no Prometheus was built, nothing was scraped");
-    }
-    is_there.then_some(program)
-}
-
 pub fn present(tool: &str, version: &str) -> bool {
     let found = Command::new(tool).arg(version).stdout(Stdio::null()).stderr(Stdio::null()).status();
     let present = found.is_ok_and(|status| status.success());
     if !present {
         assert!(std::env::var("CI").as_deref() != Ok("true"), "CI needs {tool} for the interop tests");
-        eprintln!("SKIPPED: {tool} is not installed, nothing was tested against stock clients");
+        eprintln!("SKIPPED: {tool} is not installed, so the tests that need it did not run");
     }
     present
 }

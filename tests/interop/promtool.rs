@@ -1,0 +1,85 @@
+//! `promtool check metrics` parses our responses, and reports only what `promtool.txt` lists.
+//!
+//! That list is promtool's report on the series of revision ae101f9. Their names are Java's or already in use, so they
+//! stay. A new series must not add to the list.
+
+use std::io::{Seek, Write};
+use std::process::Command;
+
+use mqcontainer::observe::catalogue::{self, Kind, Scope};
+use mqcontainer::observe::exposition::{Buckets, Exposition, Format, Owner, Rendering};
+use mqcontainer::observe::recorder::ProcessMetrics;
+use mqcontainer::protocol::codes::request;
+use mqcontainer::protocol::command::Command as Request;
+
+use crate::support::{Outcome, Peer, Running, broker_table, free_port, until};
+use crate::toolchain;
+
+/// The lines of promtool's report that are not in the list. A parse error is such a line.
+fn new_findings(response: &[u8]) -> Outcome<Vec<String>> {
+    let mut input = tempfile::tempfile()?;
+    input.write_all(response)?;
+    input.rewind()?;
+    let output = Command::new("promtool").args(["check", "metrics"]).stdin(input).output()?;
+    let report = String::from_utf8([output.stdout, output.stderr].concat())?;
+    assert!(output.status.success() || !report.is_empty(), "promtool failed without a report: {}", output.status);
+    let is_known = |line: &str| include_str!("promtool.txt").lines().any(|known| known == line);
+    Ok(report.lines().filter(|line| !is_known(line)).map(str::to_owned).collect())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn promtool_reports_nothing_new_about_a_container() -> Outcome<()> {
+    if !toolchain::present("promtool", "--version") {
+        return Ok(());
+    }
+    let (folder, [broker, controller, proxy]) = (tempfile::tempdir()?, [(); 3].map(|()| free_port()));
+    let tables = format!(
+        "{}[controller]\ncontrollerDLegerPeers = \"n0-127.0.0.1:{controller}\"\ncontrollerStorePath = \"{}\"\n\
+         [proxy]\nbindAddress = \"127.0.0.1\"\ngrpcServerPort = {proxy}\nremotingListenPort = 0\n",
+        broker_table("a", broker),
+        folder.path().join("controller").display()
+    );
+    let (running, client) = (Running::start_in(folder, &tables, |env| env).await?, Peer::new());
+    client.send(&format!("127.0.0.1:{broker}"), "T", "m").await?;
+    let metadata = Request { code: request::CONTROLLER_GET_METADATA_INFO, ..Request::default() };
+    client.ask(&format!("127.0.0.1:{controller}"), metadata).await?;
+    // Histograms from the long-lived recorder and from a broker, and the Proxy.
+    let expected =
+        ["\nrequest_latency_microseconds_bucket{", "\nrocketmq_message_size_bucket{", "\nrocketmq_proxy_up{"];
+    until("the response has every kind of series", || async {
+        running.page("/metrics").await.is_ok_and(|(_, response)| expected.iter().all(|name| response.contains(name)))
+    })
+    .await;
+    let (_, response) = running.page("/metrics").await?;
+    assert_eq!(new_findings(response.as_bytes())?, [""; 0]);
+    running.stop().await;
+    Ok(())
+}
+
+#[test]
+fn promtool_reports_nothing_new_about_any_series_of_the_catalogue() -> Outcome<()> {
+    if !toolchain::present("promtool", "--version") {
+        return Ok(());
+    }
+    let every_family = |page: &mut Exposition| {
+        let owner = Owner::new(["cluster", "broker", "a", "0", "ASYNC_MASTER"]);
+        for family in catalogue::ALL {
+            let (owner, labels) = ((family.scope != Scope::Process).then_some(&owner), family.labels);
+            match family.kind {
+                Kind::Histogram => {
+                    page.histogram(family, owner, labels, Buckets { bounds: &[1], counts: &[1, 0], sum: 1.0 });
+                }
+                Kind::Counter | Kind::Gauge => page.add(family, owner, labels, 1.0),
+            }
+        }
+    };
+    let response = Rendering::new(Format::Text, &ProcessMetrics::default(), vec![Box::new(every_family)]);
+    let response: Vec<u8> = response.flatten().collect();
+    assert_eq!(new_findings(&response)?, [""; 0]);
+    for wrong in
+        ["# HELP new_milliseconds Wrong unit.\n# TYPE new_milliseconds gauge\nnew_milliseconds 1\n", "unclosed{ 1\n"]
+    {
+        assert!(!new_findings(&[&response, wrong.as_bytes()].concat())?.is_empty(), "{wrong}");
+    }
+    Ok(())
+}
