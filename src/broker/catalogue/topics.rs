@@ -90,11 +90,13 @@ impl Topics {
             }
             topic
         };
+        // An older release may have left a retry topic with a longer name, for which older NameServers refuse the whole broker.
+        let routable = self.table.iter().filter(|(name, _)| name.len() <= topic_name::RETRY_TOPIC_LENGTH_MAX);
         // NameServers take a state version for a term, and forget a broker whose id comes with a smaller one from elsewhere.
         let state_version = if self.history.journal.is_kept() { 0 } else { self.history.version.state_version };
         TopicConfigTable {
             data_version: DataVersion { state_version, ..self.history.version },
-            topic_config_table: self.table.iter().map(|(name, topic)| (name.to_string(), visible(topic))).collect(),
+            topic_config_table: routable.map(|(name, topic)| (name.to_string(), visible(topic))).collect(),
         }
     }
 
@@ -179,6 +181,7 @@ impl Topics {
     }
 
     /// The retry or dead letter topic of a group (`createTopicInSendMessageBackMethod`); made when it is missing.
+    /// None when the table is full, or when the name is too long for a record and for a route.
     pub fn ensure(
         &mut self,
         now: Millis,
@@ -187,6 +190,9 @@ impl Topics {
         order: bool,
         sys_flag: i32,
     ) -> Option<(Arc<str>, Arc<TopicConfig>)> {
+        if name.len() > topic_name::RETRY_TOPIC_LENGTH_MAX {
+            return None;
+        }
         if !self.table.contains_key(name) {
             if self.table.len() >= TOPICS_MAX {
                 return None;

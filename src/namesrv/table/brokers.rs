@@ -117,11 +117,13 @@ impl Table {
     /// [`Refused`]; the table is then as before.
     pub fn register(
         &mut self,
-        registration: Registration,
+        mut registration: Registration,
         connection: ConnectionId,
         now: Duration,
         rules: &Rules,
     ) -> Result<Registered, Refused> {
+        // Brokers derive the names of retry topics without a limit. Such a topic gets no route, and the others keep theirs.
+        registration.topics.retain(|topic, config| topic_name(topic, config).len() <= NAME_BYTES_MAX);
         self.admit(&registration)?;
         if self.is_outdated(&registration) {
             self.drop_address(&registration.name, &registration.address);

@@ -391,6 +391,14 @@ fn the_table_is_bounded() {
 }
 
 #[test]
+fn a_topic_with_too_long_a_name_costs_no_other_topic_its_route() {
+    let (mut table, long) = (Table::new(Limits::default()), "x".repeat(NAME_BYTES_MAX + 1));
+    let registration = registration("a", 0, "h1", (0, 1), None, &["T", "U", &long]);
+    table.register(registration, ConnectionId(1), Duration::ZERO, &Rules::default()).unwrap();
+    assert_eq!(["T", &long].map(|topic| table.route(topic, None, &Rules::default()).is_some()), [true, false]);
+}
+
+#[test]
 fn a_zone_keeps_its_own_brokers_and_those_without_master() {
     let mut table = Table::new(Limits::default());
     let brokers = [("near", 0, Some("z1")), ("far", 0, Some("z2")), ("nowhere", 0, None), ("orphan", 1, Some("z2"))];
