@@ -196,7 +196,7 @@ impl Core {
         actions.extend(answer.map(|response| Action::Reply { to, response }));
     }
 
-    fn is_saved(&self, file: ConfigFile) -> bool {
+    pub(super) fn is_saved(&self, file: ConfigFile) -> bool {
         !self.is_dirty(file) && !self.answers.files.is_writing(file)
     }
 

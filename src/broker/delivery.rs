@@ -13,6 +13,7 @@ use crate::store::{Append, Appended, NewMessage};
 
 use super::action::{Action, AfterAppend, AfterEscape};
 use super::catalogue::Catalogue;
+use super::consumption::retry_filter::RetryFilter;
 use super::core::Core;
 use super::error::Error;
 use super::event::DelayedUnit;
@@ -68,6 +69,9 @@ impl Core {
                 break;
             }
             next = unit.offset + 1;
+            if unit.record.as_ref().is_some_and(|record| is_discarded_retry(&self.catalogue, record)) {
+                continue;
+            }
             // A message that retention has deleted, or that is no message, cannot be delivered and must not stop the level.
             let Some(message) =
                 unit.record.as_ref().and_then(|record| due_message(&self.catalogue, &self.turn, record))
@@ -91,6 +95,15 @@ impl Leadership {
     pub(super) fn others_may_have_more(&self, turn: &Turn) -> bool {
         turn.is_slave() || self.in_group().is_some_and(Member::leaves_some_behind)
     }
+}
+
+/// Whether a delayed message is a retry that a reset or a deletion has discarded while it waited.
+fn is_discarded_retry(catalogue: &Catalogue, record: &Bytes) -> bool {
+    RecordView::parse(record, BodyCrc::Trust).is_ok_and(|message| {
+        let target = message.property(key::REAL_TOPIC).filter(|topic| topic_name::is_retry(topic));
+        let target = target.and_then(|topic| catalogue.topics.get(topic));
+        target.is_some_and(|(topic, config)| !RetryFilter::of_pull_group(topic, &config.attributes).accepts(&message))
+    })
 }
 
 /// A message is not here any more.

@@ -24,6 +24,7 @@ use super::action::{Action, AfterAppend, Cleaning, ConfigFile, RequestId};
 use super::copying::{Refused, copy};
 use super::core::Core;
 use super::event::Event;
+use super::pop::admin_answers;
 use super::requests::plain::{Accepted, PlainSend};
 use super::timing::timer_delivery;
 use super::turn::Turn;
@@ -264,6 +265,7 @@ impl Machine {
         self.follow(now, actions);
         self.carry_out(now, actions, host);
         self.look_at_store(now, actions);
+        admin_answers::release(&mut self.core, actions);
         self.carry_out(now, actions, host);
         self.tell_wheel();
         self.store.jobs(now).into_iter().for_each(|job| host.run(job));
@@ -387,6 +389,11 @@ impl Machine {
                 // Whoever has deleted a topic is answered when this is on disk: then a crash must not bring its messages back.
                 let before = (file == ConfigFile::Topics).then(|| Box::new(self.store.keep_deletions()) as Before);
                 host.persist(file, content, before);
+            }
+            Action::Reply { to, response } if self.core.pops.expects_admin_answer(to) => {
+                if let Some(response) = admin_answers::hold(&mut self.core, to, response) {
+                    host.act(&self.core, Action::Reply { to, response });
+                }
             }
             action => host.act(&self.core, action),
         }

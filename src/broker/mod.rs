@@ -26,6 +26,8 @@
 //! lite/         the same for lite topics, with their subscribers
 //! ```
 //!
+//! `retry_topics.rs` joins topics, offsets and POP for the admin operations that apply to retries.
+//!
 //! The actor drains its mailbox into one batch: many requests become one write, one sync, one round of replies. Pulls and
 //! lookups are read by tasks of their own from the store's view and do not pass through the append lane.
 //!
@@ -67,6 +69,7 @@ pub mod raft;
 mod readers;
 pub mod replicas;
 pub mod requests;
+mod retry_topics;
 mod role;
 mod saving;
 pub mod scan;
@@ -94,6 +97,6 @@ pub use metadata::Fetched;
 pub use open::{Links, NameServers, StartError, copies_anew, open, owner, start};
 pub use raft::RaftStatus;
 pub use raft::entry::follower_id;
-pub use readers::delayed_units;
+pub use readers::{delayed_units, offsets_of_time};
 pub use snapshot::Snapshot;
 pub use upstream::Upstream;

@@ -255,6 +255,14 @@ fn found(pull: &Pull, batch: Batch) -> (Pulled, Command) {
 }
 
 pub(super) fn read_batch(view: &View, pull: &Pull, patience: Patience) -> Result<Batch, ReadError> {
+    let batch = read_subscribed(view, pull, patience)?;
+    Ok(match &pull.retry_filter {
+        Some(filter) => filter.apply(batch),
+        None => batch,
+    })
+}
+
+fn read_subscribed(view: &View, pull: &Pull, patience: Patience) -> Result<Batch, ReadError> {
     if let Some(search) = &pull.search {
         return search.read(view, pull, patience);
     }
@@ -300,7 +308,11 @@ pub fn delayed_units(
     Ok(units)
 }
 
-pub(super) fn offsets_of_time(
+/// The offsets that a reset moves a group to.
+///
+/// # Errors
+/// [`ReadError`].
+pub fn offsets_of_time(
     view: &View,
     search: &OffsetSearch,
     patience: Patience,

@@ -101,7 +101,9 @@ impl Persistence {
     pub fn next_deadline(&self, offsets_dirty: bool, delays_dirty: bool, config: &Broker) -> Option<Moment> {
         let offsets = offsets_dirty.then(|| self.offsets_saved.plus(millis(config.consumer_offset_flush_interval)));
         let delays = delays_dirty.then(|| self.delays_saved.plus(millis(config.delay_offset_flush_interval)));
-        [offsets, delays, self.retry_at].into_iter().flatten().min()
+        let is_awaited = self.files.values().any(|writing| !writing.busy && !writing.next.is_empty());
+        let awaited = (is_awaited && self.retry_at.is_none()).then_some(Moment(0));
+        [offsets, delays, awaited, self.retry_at].into_iter().flatten().min()
     }
 
     /// Whether a write of the file may start, given that its table changed or not.

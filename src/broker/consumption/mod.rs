@@ -6,6 +6,7 @@ pub mod leases;
 pub mod modes;
 pub mod offsets;
 pub mod pending_pulls;
+pub mod retry_filter;
 pub mod rewinds;
 pub mod search;
 

@@ -17,6 +17,7 @@ use crate::protocol::filter::TagFilter;
 use crate::protocol::ids::{Moment, QueueId, QueueOffset};
 use crate::remoting::ConnectionId;
 
+use super::retry_filter::RetryFilter;
 use super::search::Search;
 use crate::broker::action::RequestId;
 
@@ -44,6 +45,8 @@ pub struct Pull {
     pub tags: TagFilter,
     /// The properties wanted, if not tags.
     pub search: Option<Search>,
+    /// Set when the topic is a retry topic of the group.
+    pub retry_filter: Option<Arc<RetryFilter>>,
     /// Until when it may wait for a message; `None` once it may not (any more).
     pub hold_until: Option<Moment>,
     /// `topicSysFlag` of the answer.
@@ -196,6 +199,7 @@ mod tests {
             messages_max: 32,
             tags,
             search: None,
+            retry_filter: None,
             hold_until: Some(Moment(until)),
             topic_sys_flag: 0,
             group_sys_flag: 0,

@@ -1,8 +1,12 @@
 //! Where a group begins, and what follows when somebody else moves it.
 
+use std::sync::Arc;
+
+use super::replay::OWN_QUEUE;
 use super::tenure::Tenure;
 use super::{Context, Notice};
-use crate::broker::consumption::leases::{Cursor, GroupQueue, order_file};
+use crate::broker::consumption::leases::{Checkpoint, Cursor, GroupQueue, Lease, Stamp, order_file};
+use crate::broker::consumption::offsets::TopicGroup;
 use crate::broker::turn::Turn;
 use crate::protocol::ids::QueueOffset;
 use crate::protocol::topic_name;
@@ -62,17 +66,51 @@ impl Tenure {
 
     pub fn heed(&mut self, notice: &Notice, cx: &Context<'_>) {
         match notice {
-            Notice::Reset(queue) if self.leases.cursor(queue).is_some() => self.follow_offset(queue, cx),
-            Notice::Reset(_) => {}
-            Notice::TopicGone(topic) => {
-                self.queues_where(&|queue, _| queue.pair.topic == *topic).iter().for_each(|queue| self.forget(queue));
+            Notice::Reset(queue) if self.leases.cursor(queue).is_some() => {
+                self.end_deliveries(queue, cx);
+                self.follow_offset(queue, cx);
             }
+            Notice::Reset(_) => {}
+            Notice::TopicGone(topic) => self.forget_where(&|pair| pair.topic == *topic, cx),
+            Notice::GroupGone { group, keeps_offsets: false } => self.forget_where(&|pair| pair.group == *group, cx),
+            Notice::GroupGone { group, keeps_offsets: true } => self.take_back_deliveries(group, cx),
             Notice::OffsetsReplaced => {
                 let offsets = &cx.consumption.offsets;
                 let moved =
                     self.queues_where(&|queue, cursor| offsets.committed(&queue.pair, queue.id) != cursor.committed);
                 moved.iter().for_each(|queue| self.follow_offset(queue, cx));
             }
+        }
+    }
+
+    fn forget_where(&mut self, is_gone: &dyn Fn(&TopicGroup) -> bool, cx: &Context<'_>) {
+        for queue in self.queues_where(&|queue, _| is_gone(&queue.pair)) {
+            self.end_deliveries(&queue, cx);
+            self.forget(&queue);
+        }
+    }
+
+    /// No message in flight comes again, and no handle that was given out has an effect.
+    fn end_deliveries(&mut self, queue: &GroupQueue, cx: &Context<'_>) {
+        let mut latest = cx.turn.time.wall;
+        for offset in self.leases.cursor_mut(queue).leased().collect::<Vec<_>>() {
+            latest = self.leases.find(queue, offset).map_or(latest, |(_, known, _)| latest.max(known.stamp.pop_time));
+            self.release(queue, offset);
+        }
+        self.earliest_pop_time = self.earliest_pop_time.max(latest.plus(1));
+    }
+
+    /// The handles of a deleted group become void. Its messages in flight wait for a new group of that name, as its offsets do.
+    fn take_back_deliveries(&mut self, group: &Arc<str>, cx: &Context<'_>) {
+        let own = self.leases.checkpoints().values().filter(|known| known.stamp.queue.pair.group == *group);
+        for known in own.map(|known| (**known).clone()).collect::<Vec<Checkpoint>>() {
+            let pop_time = cx.turn.time.wall.max(known.stamp.pop_time).plus(1);
+            self.earliest_pop_time = self.earliest_pop_time.max(pop_time.plus(1));
+            self.polls.void_read(&known.stamp.queue.pair);
+            let stamp = Stamp { pop_time, invisible_time: 0, revive_queue: OWN_QUEUE, ..known.stamp };
+            let leases = known.leases.iter().map(|lease| Lease { since: pop_time, ..*lease }).collect();
+            let expired = Checkpoint::new(stamp, leases, cx.turn.time.steady);
+            self.lease(Checkpoint { is_suspended: known.is_suspended, ..expired });
         }
     }
 

@@ -128,16 +128,25 @@ pub fn needed_from(core: &Core) -> Option<PhysicalOffset> {
 }
 
 fn answer(core: &mut Core, answers: Vec<(RequestId, Command)>, end: PhysicalOffset, actions: &mut Vec<Action>) {
-    if answers.is_empty() {
-        return;
+    if !answers.is_empty() {
+        let goal = goal(core);
+        answer_when(core, answers, (goal, end), actions);
     }
-    let goal = goal(core);
+}
+
+/// Answers when the log has reached `goal` up to `end`.
+pub(super) fn answer_when(
+    core: &mut Core,
+    answers: Vec<(RequestId, Command)>,
+    (goal, end): (Goal, PhysicalOffset),
+    actions: &mut Vec<Action>,
+) {
     let after = if reached(core, goal) >= end { After::Nothing } else { After::Noted { goal, end } };
     answers.into_iter().for_each(|(to, response)| core.answer(to, Answer { response, after }, actions));
 }
 
 /// What a producer waits for. But consumers go on while slaves are away or far behind.
-fn goal(core: &Core) -> Goal {
+pub(super) fn goal(core: &Core) -> Goal {
     let alone = Goal { flush: core.turn.waits_for_flush(), ..Goal::default() };
     let gap_max = core.turn.config.replication.max_gap_not_in_sync;
     let is_near = |held: PhysicalOffset| held.0 > 0 && core.turn.view.log_range().1 - held < gap_max;
@@ -149,7 +158,7 @@ fn goal(core: &Core) -> Goal {
 }
 
 /// Up to where the log is as safe as that.
-fn reached(core: &Core, goal: Goal) -> PhysicalOffset {
+pub(super) fn reached(core: &Core, goal: Goal) -> PhysicalOffset {
     let view = &core.turn.view;
     let held = core.leadership.held_by(goal.replicas);
     [goal.flush.then(|| view.flushed()), goal.commit.then(|| view.dispatched())]
@@ -241,7 +250,9 @@ impl Pops {
     #[must_use]
     pub fn next_deadline(&self) -> Option<Moment> {
         let tenure = self.tenure.as_ref().and_then(|tenure| tenure.next_deadline());
-        [tenure, self.paused_until, self.early.front().map(|early| early.until)].into_iter().flatten().min()
+        let early = self.early.front().map(|early| early.until);
+        let notices = (self.leases().is_some() && !self.notices.is_empty()).then_some(Moment(0));
+        [tenure, self.paused_until, early, notices, self.admin_answers.next_deadline()].into_iter().flatten().min()
     }
 
     fn tenure_numbered(&mut self, number: u64) -> Option<&mut Tenure> {

@@ -87,7 +87,9 @@ impl Tenure {
         let replaced = batch.portions.iter().flat_map(|Portion { queue, messages, .. }| {
             messages.iter().filter_map(|message| self.leases.find(queue, message.lease.offset))
         });
-        replaced.map(|(_, before, _)| before.stamp.pop_time.plus(1)).fold(turn.time.wall, Millis::max)
+        replaced
+            .map(|(_, before, _)| before.stamp.pop_time.plus(1))
+            .fold(turn.time.wall.max(self.earliest_pop_time), Millis::max)
     }
 
     fn note_passed(&mut self, pair: &TopicGroup, batch: &Batch) {
@@ -149,8 +151,10 @@ fn found(pair: &TopicGroup, batch: &Batch, pop_time: Millis, turn: &Turn) -> Com
     for Portion { queue, messages, .. } in &batch.portions {
         let offsets: Vec<_> = messages.iter().map(|message| message.lease.offset).collect();
         let (source, start) = (Source::of(&queue.pair.topic), offsets.first().copied().unwrap_or_default());
+        // Clients take the order count for all attempts, and ignore it for a retry that carries its handle.
+        let counts_in_header = batch.poll.is_ordered && queue.pair.topic == pair.topic;
         infos.add(source, queue.id, start, &offsets);
-        if batch.poll.is_ordered {
+        if counts_in_header {
             let counts: Vec<_> = messages.iter().map(|message| (message.lease.offset, message.lease.repeats)).collect();
             infos.add_order_counts(source, queue.id, &counts);
         }
@@ -167,7 +171,7 @@ fn found(pair: &TopicGroup, batch: &Batch, pop_time: Millis, turn: &Turn) -> Com
                 queue: queue.id,
                 offset: message.lease.offset,
             };
-            let repeats = if batch.poll.is_ordered { 0 } else { message.lease.repeats };
+            let repeats = if counts_in_header { 0 } else { message.lease.repeats };
             let is_as_stored = !is_renamed && repeats == 0 && message.lease.copy.is_none();
             let renamed = is_renamed.then_some((&*pair.topic, handle));
             if is_as_stored || put_changed(message, queue, renamed, repeats, &mut body).is_none() {

@@ -15,6 +15,7 @@
 //! written, its master does when it is back (handover.rs).
 
 mod acks;
+pub(super) mod admin_answers;
 mod cursors;
 mod entry;
 mod figures;
@@ -62,6 +63,8 @@ pub struct Pops {
     early: VecDeque<Early>,
     /// What operators have done since the last upkeep of a tenure.
     notices: Vec<Notice>,
+    /// The responses to those operations, until the log has their effects.
+    admin_answers: admin_answers::AdminAnswers,
     /// `consumerOrderInfo.json`, until a tenure has taken it over.
     order_file: Option<Vec<u8>>,
     /// What slaves have handed over, by their addresses, for as long.
@@ -98,15 +101,25 @@ impl Pops {
         self.notice(Notice::TopicGone(Arc::clone(topic)));
     }
 
+    /// A group was deleted, with or without its offsets.
+    pub fn group_gone(&mut self, group: &Arc<str>, keeps_offsets: bool) {
+        self.notice(Notice::GroupGone { group: Arc::clone(group), keeps_offsets });
+    }
+
+    /// Whether the response to a request has to wait for the effects of an admin operation.
+    #[must_use]
+    pub fn expects_admin_answer(&self, to: RequestId) -> bool {
+        self.admin_answers.expects(to)
+    }
+
     /// The offsets of some group are deleted or overwritten in this turn.
     pub fn offsets_replaced(&mut self) {
         self.notice(Notice::OffsetsReplaced);
     }
 
+    /// The tenure may begin only with the next upkeep, which drops all notices if there is to be none.
     fn notice(&mut self, notice: Notice) {
-        if self.tenure.is_some() || self.paused_until.is_some() {
-            self.notices.push(notice);
-        }
+        self.notices.push(notice);
     }
 }
 
@@ -123,6 +136,7 @@ struct Early {
 enum Notice {
     Reset(GroupQueue),
     TopicGone(Arc<str>),
+    GroupGone { group: Arc<str>, keeps_offsets: bool },
     OffsetsReplaced,
 }
 

@@ -10,10 +10,11 @@ use super::tenure::Tenure;
 use crate::broker::action::Action;
 use crate::broker::consumption::leases::{Cursor, GroupQueue};
 use crate::broker::consumption::offsets::TopicGroup;
+use crate::broker::retry_topics;
 use crate::config;
 use crate::protocol::body::group::SubscriptionGroupConfig;
 use crate::protocol::body::topic::TopicConfig;
-use crate::protocol::ids::QueueId;
+use crate::protocol::ids::{QueueId, QueueOffset};
 use crate::protocol::pop::BATCH_MAX;
 use crate::protocol::topic_name;
 
@@ -112,7 +113,7 @@ impl Tenure {
         let options = &cx.turn.config.pop;
         let retries = [(!options.retry_v2 || options.reads_retry_v1).then_some(v1), Some(v2)];
         let retries = retries.into_iter().flatten().filter(|_| !topic_name::is_retry(&pair.topic));
-        let mut supplies = Vec::new();
+        let mut supplies: Vec<Supply> = Vec::new();
         for name in [Arc::clone(&pair.topic)].into_iter().chain(retries) {
             // A crash may leave a retry topic in the log and not in the table.
             let unlisted = if options.separate_retry_queues { topic.write_queue_nums } else { 1 };
@@ -123,6 +124,12 @@ impl Tenure {
                 queue.id = QueueId(id);
                 supplies.extend(self.supply(pair, &queue, cx));
             }
+            // Messages in flight come again although their queue was removed meanwhile.
+            let removed = self.leases.cursors_of(&queue.pair).filter(|(other, _)| other.id.0 >= queues);
+            supplies.extend(removed.filter_map(|(other, cursor)| self.supply_until(pair, other, cursor.next)));
+        }
+        for supply in &mut supplies {
+            supply.retry_filter = retry_topics::filter(cx.catalogue, &cx.consumption.offsets, &supply.queue.pair);
         }
         supplies
     }
@@ -142,9 +149,15 @@ impl Tenure {
             let from = cx.consumption.offsets.committed(&queue.pair, queue.id).unwrap_or_default().max(range.min);
             return (from < range.max).then(|| Supply::new(queue.clone(), is_retry, from..range.max));
         };
+        let end = if is_saturated(cursor, &cx.turn.config.pop) { cursor.next } else { range.max };
+        self.supply_until(pair, queue, end)
+    }
+
+    /// The messages in flight that are due again, and the new ones before `end`.
+    fn supply_until(&self, pair: &TopicGroup, queue: &GroupQueue, end: QueueOffset) -> Option<Supply> {
+        let (cursor, is_retry) = (self.leases.cursor(queue)?, queue.pair.topic != pair.topic);
         let visible = cursor.visible().take(BATCH_MAX).filter_map(|offset| self.leases.find(queue, offset));
         let again: Vec<_> = visible.map(|(id, _, lease)| (id, lease)).collect();
-        let end = if is_saturated(cursor, &cx.turn.config.pop) { cursor.next } else { range.max };
         (cursor.next < end || !again.is_empty()).then(|| Supply {
             again,
             is_blocked: cursor.is_blocked(),
@@ -220,7 +233,8 @@ impl Order {
         }
         // Each hundred is shifted by one, or the pops that retries take would always be the turns of the same queues.
         let rotation = turn.wrapping_add(turn / 100);
-        Order { rotation, descends: false, retries_first: percent < options.retries_first_percent }
+        // Retries are older than what is new in the topic.
+        Order { rotation, descends: false, retries_first: poll.is_ordered || percent < options.retries_first_percent }
     }
 
     fn arrange(&self, stops: &mut [usize], supplies: &[Supply]) {

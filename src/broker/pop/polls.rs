@@ -44,9 +44,9 @@ pub(super) struct Poll {
 }
 
 impl Poll {
-    /// Whether it reads a queue of its topic, or of a retry topic.
+    /// Whether it reads a queue of its topic, or of a retry topic. Ordered pops read retries too: the group may have been unordered before.
     pub fn reads(&self, queue: QueueId, is_retry: bool) -> bool {
-        if is_retry { !self.is_ordered } else { self.queue.is_none_or(|own| own == queue) }
+        is_retry || self.queue.is_none_or(|own| own == queue)
     }
 }
 

@@ -10,6 +10,7 @@ use super::polls::Poll;
 use super::{Found, Scanned};
 use crate::broker::consumption::leases::{CheckpointId, GroupQueue, Lease};
 use crate::broker::consumption::offsets::TopicGroup;
+use crate::broker::consumption::retry_filter::RetryFilter;
 use crate::broker::event::Event;
 use crate::broker::scan::Scan;
 use crate::protocol::filter::TagFilter;
@@ -38,11 +39,17 @@ pub(super) struct Supply {
     pub fresh: Range<QueueOffset>,
     /// Not for ordered pops.
     pub is_blocked: bool,
+    /// Set for a retry topic of the group.
+    pub retry_filter: Option<Arc<RetryFilter>>,
 }
 
 impl Supply {
     pub fn new(queue: GroupQueue, is_retry: bool, fresh: Range<QueueOffset>) -> Supply {
-        Supply { queue, is_retry, again: Vec::new(), fresh, is_blocked: false }
+        Supply { queue, is_retry, again: Vec::new(), fresh, is_blocked: false, retry_filter: None }
+    }
+
+    fn accepts(&self, record: &RecordView<'_>) -> bool {
+        self.retry_filter.as_ref().is_none_or(|filter| filter.accepts(record))
     }
 
     pub fn len(&self) -> usize {
@@ -84,7 +91,7 @@ pub(super) struct Portion {
     pub messages: Vec<Message>,
     /// Fresh messages that it has taken or passed over.
     pub covered: Range<QueueOffset>,
-    /// Messages in flight that the store has no more.
+    /// Messages in flight that the store has no more, or that a reset has discarded.
     pub lost: Vec<QueueOffset>,
 }
 
@@ -171,7 +178,11 @@ impl Reader<'_> {
         let mut messages = Vec::with_capacity(self.room.min(supply.len()));
         while self.goes_on() && !supply.again.is_empty() {
             let (id, lease) = supply.again.remove(0);
-            match read_leased(self.view, &supply.queue, &lease, self.patience)? {
+            let is_wanted = |record: &Bytes| {
+                supply.retry_filter.is_none()
+                    || RecordView::parse(record, BodyCrc::Trust).is_ok_and(|stored| supply.accepts(&stored))
+            };
+            match read_leased(self.view, &supply.queue, &lease, self.patience)?.filter(is_wanted) {
                 Some(record) => {
                     self.bytes += record.len();
                     self.keep(Message { lease, before: Some(id), record }, &mut messages);
@@ -211,6 +222,9 @@ impl Reader<'_> {
         self.bytes += read.bytes;
         for record in read.messages {
             let Ok(stored) = RecordView::parse(&record, BodyCrc::Trust) else { continue };
+            if !supply.accepts(&stored) {
+                continue;
+            }
             // After a reset a message may be both in flight and fresh.
             let is_taken = messages.iter().any(|message| message.lease.offset == stored.queue_offset);
             if !is_taken && poll.filter.as_ref().is_none_or(|filter| filter.matches(&stored.properties_text())) {

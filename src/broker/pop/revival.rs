@@ -17,6 +17,7 @@ use crate::broker::consumption::leases::{
 };
 use crate::broker::error::Error;
 use crate::broker::event::Event;
+use crate::broker::retry_topics;
 use crate::broker::scan::Scan;
 use crate::broker::turn::Turn;
 use crate::protocol::body::topic::TopicConfig;
@@ -166,6 +167,12 @@ impl Tenure {
     fn copy(&mut self, Original { id, queue, lease, record }: Original, cx: &mut Context<'_>) {
         // It may have been acknowledged or extended while it was read.
         let Some(checkpoint) = self.leases.get(id).filter(|known| known.lease(lease.offset).is_some()) else { return };
+        // A reset of some queues does not know which retries in flight come from them. A copy would count as a new retry.
+        let filter = retry_topics::filter(cx.catalogue, &cx.consumption.offsets, &queue.pair);
+        let stored = record.as_ref().and_then(|record| RecordView::parse(record, BodyCrc::Trust).ok());
+        if filter.zip(stored).is_some_and(|(filter, stored)| !filter.accepts(&stored)) {
+            return self.finish(&queue, lease.offset, cx);
+        }
         let Some((mut copy, mut text)) = record.and_then(|record| copy_of(&record, cx.turn)) else {
             return self.give_up(&queue, lease.offset, cx);
         };
@@ -179,6 +186,9 @@ impl Tenure {
             properties::set(&mut text, key::FIRST_POP_TIME, &lease.since.to_string());
         }
         properties::set(&mut text, key::ORIGIN_GROUP, &queue.pair.group);
+        if !topic_name::is_retry(&queue.pair.topic) {
+            properties::set(&mut text, key::ORIGIN_QUEUE_ID, &queue.id.to_string());
+        }
         ((copy.topic, copy.queue), copy.properties) = (place, text.into());
         let attempts = lease.repeats.saturating_add((!checkpoint.is_suspended).into());
         copy.reconsume_times = copy.reconsume_times.saturating_add(attempts);
@@ -250,10 +260,13 @@ fn copy_of(record: &Bytes, turn: &Turn) -> Option<(NewMessage, String)> {
     Some((copy, text))
 }
 
-/// Where messages of a queue come again; the topic is made when it is missing. None when it cannot be.
+/// Where messages of a queue come again; the topic is made when it is missing. None when it cannot be, for example because its name would be
+/// too long: the messages then come again from their own queue.
 fn retry_queue(GroupQueue { pair, id }: &GroupQueue, cx: &mut Context<'_>) -> Option<(Arc<str>, QueueId)> {
     let (options, now) = (&cx.turn.config.pop, cx.turn.time.wall);
     let source = match topic_name::is_retry(&pair.topic) {
+        // A copy in the retry topic of another group would reach that group too.
+        true if retry_topics::filter(cx.catalogue, &cx.consumption.offsets, pair).is_none() => return None,
         true => Source::Topic,
         false if options.retry_v2 => Source::RetryV2,
         false => Source::RetryV1,

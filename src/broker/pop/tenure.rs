@@ -28,6 +28,8 @@ pub(super) struct Tenure {
     pub writes: bool,
     /// Handles that are no newer may be a Java broker's.
     pub began: Millis,
+    /// No pop is dated earlier, so that a handle from before a reset or a deletion fits no later delivery.
+    pub earliest_pop_time: Millis,
     /// The table has all that the log said when it began.
     pub is_loaded: bool,
     pub is_stopping: bool,
@@ -52,6 +54,7 @@ impl Tenure {
             number,
             writes: !cx.turn.is_slave(),
             began: cx.turn.time.wall,
+            earliest_pop_time: Millis(0),
             is_loaded: false,
             is_stopping: false,
             acks_for_master: Vec::new(),

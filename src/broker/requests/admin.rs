@@ -3,6 +3,7 @@
 use crate::broker::action::{Action, Cleaning, RequestId};
 use crate::broker::core::{Client, Core};
 use crate::broker::error::Error;
+use crate::broker::pop::admin_answers;
 use crate::broker::requests::cleaning::{clean, clean_unused_topics};
 use crate::broker::requests::forward::{consume_directly, consumer_status, forward_running_info};
 use crate::broker::requests::ha::exchange_ha_info;
@@ -14,6 +15,14 @@ use super::{
     Outcome, assignment, broker_admin, consume_queue_admin, group_admin, runtime_info, stats_admin, timer, topic_admin,
 };
 
+/// These requests also apply to messages in flight and to retries, so their responses wait for the log.
+const CHANGES_PENDING_WORK: [i32; 4] = [
+    request::DELETE_TOPIC_IN_BROKER,
+    request::DELETE_SUBSCRIPTIONGROUP,
+    request::INVOKE_BROKER_TO_RESET_OFFSET,
+    request::CLONE_GROUP_OFFSET,
+];
+
 impl Core {
     /// Every code that is not on the path of messages; an unknown one is refused.
     pub(super) fn dispatch_admin(
@@ -24,8 +33,13 @@ impl Core {
         command: &Command,
         actions: &mut Vec<Action>,
     ) -> Result<Outcome, Error> {
+        if CHANGES_PENDING_WORK.contains(&command.code) {
+            admin_answers::expect(self, to);
+        }
         match command.code {
             request::DELETE_TOPIC_IN_BROKER => self.delete_topic(now, command, actions),
+            request::DELETE_SUBSCRIPTIONGROUP => Ok(group_admin::delete_group(self, command, actions)?.into()),
+            request::CLONE_GROUP_OFFSET => Ok(group_admin::clone_group_offset(self, command)?.into()),
             request::UPDATE_BROKER_CONFIG => self.update_config(now, to, client, command, actions),
             request::INVOKE_BROKER_TO_RESET_OFFSET => self.reset_offset(now, to, client, command, actions),
             request::GET_CONSUMER_RUNNING_INFO => forward_running_info(&self.clients, to, command, actions),
@@ -67,15 +81,7 @@ impl Core {
             request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST => {
                 group_admin::update_groups(catalogue, turn, command)?.into()
             }
-            request::DELETE_SUBSCRIPTIONGROUP => {
-                self.pops.offsets_replaced();
-                group_admin::delete_group(catalogue, clients, consumption, stats, turn, command)?.into()
-            }
             request::UPDATE_AND_GET_GROUP_FORBIDDEN => group_admin::group_forbidden(catalogue, turn, command)?.into(),
-            request::CLONE_GROUP_OFFSET => {
-                self.pops.offsets_replaced();
-                group_admin::clone_group_offset(catalogue, clients, consumption, turn, command)?.into()
-            }
             request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG => group_admin::all_groups(catalogue, command)?.into(),
             request::GET_SUBSCRIPTIONGROUP_CONFIG => group_admin::group_config(catalogue, command)?.into(),
             request::QUERY_CORRECTION_OFFSET => group_admin::correction_offsets(consumption, turn, command)?.into(),

@@ -19,9 +19,11 @@ use crate::broker::action::{Action, AfterRecord, ConfigFile, OffsetSearch, Reque
 use crate::broker::answers::Answer;
 use crate::broker::catalogue::Catalogue;
 use crate::broker::clients::Clients;
+use crate::broker::consumption::offsets::TopicGroup;
 use crate::broker::core::{Client, Core};
 use crate::broker::error::Error;
 use crate::broker::requests::pull::{moved, read_again};
+use crate::broker::retry_topics::RetryTopics;
 use crate::broker::turn::Turn;
 use crate::protocol::body::progress::{ConsumerStatusBody, ResetOffsetBody};
 use crate::protocol::codes::{request, response, version};
@@ -85,12 +87,22 @@ impl Core {
         offsets: Result<Vec<(QueueId, QueueOffset)>, String>,
         actions: &mut Vec<Action>,
     ) {
-        match offsets {
-            Ok(offsets) => self.move_group(now, search, &offsets, actions),
-            Err(reason) => {
-                let response = Error::Read { reason }.to_response();
-                actions.push(Action::Reply { to: search.to, response });
+        // An offset of a topic that was deleted during the search would skip messages of the next topic with that name.
+        let is_current =
+            |(queue, offset): &(QueueId, QueueOffset)| *offset <= self.turn.view.queue_range(&search.topic, *queue).max;
+        let checked = offsets.map_err(|reason| Error::Read { reason }).and_then(|offsets| {
+            self.catalogue.topic(&search.topic)?;
+            self.catalogue.group(&search.group)?;
+            match offsets.iter().all(is_current) && !self.turn.is_slave() {
+                true => Ok(offsets),
+                false => {
+                    Err(Error::Busy { reason: "the topic or the broker's role has changed, try again".to_owned() })
+                }
             }
+        });
+        match checked {
+            Ok(offsets) => self.move_group(now, search, &offsets, actions),
+            Err(error) => actions.push(Action::Reply { to: search.to, response: error.to_response() }),
         }
     }
 
@@ -107,8 +119,11 @@ impl Core {
         let mut table = BTreeMap::new();
         for (queue, offset) in offsets {
             self.consumption.offsets.reset(now, topic, group, *queue, *offset);
-            self.pops.group_reset(topic, group, *queue);
             table.insert(queue_of(&self.turn, topic, queue.0), offset.0);
+        }
+        if let (Some((first, _)), Some((last, _))) = (offsets.first(), offsets.last()) {
+            let pair = TopicGroup { topic: Arc::clone(topic), group: Arc::clone(group) };
+            RetryTopics::of(self).group_moved(&pair, first.0..last.0 + 1);
         }
         for pull in self.consumption.pending_pulls.release_group(topic, group) {
             match self.consumption.offsets.take_reset(topic, group, pull.queue) {

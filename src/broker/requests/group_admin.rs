@@ -3,14 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::broker::action::ConfigFile;
+use crate::broker::action::{Action, ConfigFile};
 use crate::broker::answers::Answer;
 use crate::broker::catalogue::Catalogue;
 use crate::broker::catalogue::groups::GROUPS_MAX;
 use crate::broker::clients::Clients;
 use crate::broker::consumption::Consumption;
+use crate::broker::consumption::offsets::TopicGroup;
+use crate::broker::core::Core;
 use crate::broker::error::Error;
-use crate::broker::stats::Stats;
+use crate::broker::retry_topics::RetryTopics;
 use crate::broker::turn::Turn;
 use crate::protocol::body::group::{
     GroupForbidden, SubscriptionGroupConfig, SubscriptionGroupList, SubscriptionGroupTable,
@@ -24,7 +26,7 @@ use crate::protocol::headers::group_admin::{
 use crate::protocol::topic_name;
 
 use super::lookup::body;
-use super::topic_admin::{QUEUES_MAX, page};
+use super::topic_admin::{QUEUES_MAX, page, remove_topics};
 use super::topic_attributes::alter_group;
 use super::{ok, ok_json};
 
@@ -70,28 +72,24 @@ fn check_group(group: &SubscriptionGroupConfig) -> Result<(), Error> {
     Ok(())
 }
 
-/// DELETE_SUBSCRIPTIONGROUP, with its progress when that is asked for.
-pub(super) fn delete_group(
-    catalogue: &mut Catalogue,
-    clients: &mut Clients,
-    consumption: &mut Consumption,
-    stats: &mut Stats,
-    turn: &Turn,
-    command: &Command,
-) -> Result<Answer, Error> {
+/// DELETE_SUBSCRIPTIONGROUP, with its offsets, messages in flight and retries when that is asked for.
+pub(super) fn delete_group(core: &mut Core, command: &Command, actions: &mut Vec<Action>) -> Result<Answer, Error> {
     let header = DeleteGroupRequest::decode(&command.ext)?;
-    let group = header.group_name;
+    let (group, now) = (header.group_name, core.turn.time.wall);
     // As in Java: nobody would find the offsets of its many queues again.
     let is_lite =
-        catalogue.groups.get(group).is_some_and(|(_, known)| known.attributes.contains_key("lite.bind.topic"));
-    if catalogue.groups.remove(turn.time.wall, group) {
-        tracing::info!(broker = %turn.identity, group, clean_offset = header.clean_offset, "group deleted");
+        core.catalogue.groups.get(group).is_some_and(|(_, known)| known.attributes.contains_key("lite.bind.topic"));
+    let keeps_offsets = !header.clean_offset && !is_lite;
+    let retry_topics = RetryTopics::of(core).deleting_group(&group.into(), keeps_offsets);
+    remove_topics(core, now, retry_topics, actions);
+    if core.catalogue.groups.remove(now, group) {
+        tracing::info!(broker = %core.turn.identity, group, clean_offset = header.clean_offset, "group deleted");
     }
-    if header.clean_offset || is_lite {
-        consumption.offsets.remove_group(turn.time.wall, group);
+    if !keeps_offsets {
+        core.consumption.offsets.remove_group(now, group);
     }
-    clients.consumers.forget(group);
-    stats.remove_group(group);
+    core.clients.consumers.forget(group);
+    core.stats.remove_group(group);
     Ok(Answer::changed(ConfigFile::Groups, ok()))
 }
 
@@ -140,29 +138,26 @@ pub(super) fn group_forbidden(catalogue: &mut Catalogue, turn: &Turn, command: &
 }
 
 /// CLONE_GROUP_OFFSET: one topic or all of the group. (Java clones only the topic of the header.)
-pub(super) fn clone_group_offset(
-    catalogue: &Catalogue,
-    clients: &Clients,
-    consumption: &mut Consumption,
-    turn: &Turn,
-    command: &Command,
-) -> Result<Answer, Error> {
+pub(super) fn clone_group_offset(core: &mut Core, command: &Command) -> Result<Answer, Error> {
     let header = CloneGroupOffsetRequest::decode(&command.ext)?;
-    let source = header.src_group;
-    topic_name::check_group(header.dest_group)
-        .map_err(|_| Error::GroupIllegal { group: header.dest_group.to_owned() })?;
+    let (source, target) = (header.src_group, header.dest_group);
+    topic_name::check_group(target).map_err(|_| Error::GroupIllegal { group: target.to_owned() })?;
     let topics: Vec<Arc<str>> = match header.topic.filter(|topic| !topic.trim().is_empty()) {
-        Some(topic) => catalogue.topics.get(topic).map(|(name, _)| Arc::clone(name)).into_iter().collect(),
-        None => consumption.offsets.topics_of(source).cloned().collect(),
+        Some(topic) => vec![topic.into()],
+        None => core.consumption.offsets.topics_of(source).cloned().collect(),
     };
     for topic in topics {
-        let consumed = header.offline || may_consume(clients, source, &topic);
-        if consumed && catalogue.topics.get(&topic).is_some() {
-            consumption.offsets.clone_group(turn.time.wall, &topic, source, header.dest_group);
+        let from = TopicGroup { topic: Arc::clone(&topic), group: source.into() };
+        let consumed = header.offline || may_consume(&core.clients, source, &topic);
+        if !consumed || source == target || !core.consumption.offsets.has(&from) {
+            continue;
         }
+        let Some(queues) = core.catalogue.topics.get(&topic).map(|(_, topic)| topic.read_queue_nums) else { continue };
+        core.consumption.offsets.clone_group(core.turn.time.wall, &topic, source, target);
+        RetryTopics::of(core).group_moved(&TopicGroup { topic, group: target.into() }, 0..queues);
     }
-    let file = ConfigFile::offsets(&turn.config.store);
-    Ok(Answer::changed(file, ok()))
+    core.pops.offsets_replaced();
+    Ok(Answer::changed(ConfigFile::offsets(&core.turn.config.store), ok()))
 }
 
 /// Whether a group that is online subscribes to the topic; a group that is not may have consumed anything.

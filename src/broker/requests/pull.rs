@@ -15,11 +15,13 @@ use bytes::Bytes;
 use crate::broker::action::{Action, RequestId};
 use crate::broker::catalogue::Catalogue;
 use crate::broker::consumption::Consumption;
+use crate::broker::consumption::offsets::TopicGroup;
 use crate::broker::consumption::pending_pulls::{Advice, Pull, SlaveAdvice};
 use crate::broker::consumption::search::{self, Search};
 use crate::broker::core::{Client, Core};
 use crate::broker::error::Error;
 use crate::broker::leadership::Leadership;
+use crate::broker::retry_topics;
 use crate::broker::stats::Stats;
 use crate::broker::turn::Turn;
 use crate::protocol::body::group::SubscriptionGroupConfig;
@@ -79,7 +81,11 @@ impl Core {
         let (tags, filter) = self.wanted(client, &header, &group, &settings)?;
         let hold_until = hold_until(&self.turn, &header);
         let until = hold_until.unwrap_or_else(|| self.turn.time.steady.plus(search::UNHELD_MILLIS));
+        let pair = TopicGroup { topic, group };
+        let retry_filter = retry_topics::filter(&self.catalogue, &self.consumption.offsets, &pair);
+        let TopicGroup { topic, group } = pair;
         let pull = Box::new(Pull {
+            retry_filter,
             to,
             connection: client.connection,
             group,
@@ -401,6 +407,7 @@ mod tests {
             messages_max: 1,
             tags: TagFilter::All,
             search: None,
+            retry_filter: None,
             hold_until: None,
             topic_sys_flag: 0,
             group_sys_flag: 0,

@@ -143,6 +143,9 @@ pub(in crate::broker) fn send_back_found(
         (dead_letter_of(catalogue, turn, &send_back.group)?, QueueId(0), 0)
     } else {
         let level = send_back.level_after(message.reconsume_times);
+        if !topic_name::is_retry(message.topic) {
+            properties::set(&mut properties, key::ORIGIN_QUEUE_ID, &message.queue_id.to_string());
+        }
         properties::set(&mut properties, key::DELAY_TIME_LEVEL, &level.to_string());
         (Arc::clone(&send_back.retry_topic), send_back.retry_queue, level)
     };

@@ -12,6 +12,7 @@ use crate::broker::consumption::Consumption;
 use crate::broker::core::Core;
 use crate::broker::error::Error;
 use crate::broker::requests::pull::nothing_new;
+use crate::broker::retry_topics::RetryTopics;
 use crate::broker::turn::Turn;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::group::{GroupList, QuerySubscription};
@@ -54,20 +55,8 @@ impl Core {
         }
         check_no_system_topic(&self.catalogue, name)?;
         self.catalogue.check_open(&self.turn, name)?;
-        let mut names: Vec<Arc<str>> = vec![name.into()];
-        names.extend(
-            pop_retry_topics(&self.catalogue, &self.consumption, name)
-                .into_iter()
-                .filter(|topic| !self.catalogue.is_closed(&self.turn, topic)),
-        );
-        for topic in names {
-            self.catalogue.topics.remove(now, &topic);
-            // In a DLedger group its queues and offsets go when that is committed.
-            if self.leadership.log.member.is_none() {
-                tracing::info!(broker = %self.turn.identity, %topic, "topic deleted");
-                self.forget_topic(now, topic, actions);
-            }
-        }
+        let topics = RetryTopics::of(self).deleting_topic(&name.into());
+        remove_topics(self, now, topics, actions);
         Ok(Answer::changed(ConfigFile::Topics, ok()).into())
     }
 
@@ -85,6 +74,18 @@ impl Core {
         self.lite.forget_topic(topic);
         for pull in self.consumption.pending_pulls.release_all(Some(topic)) {
             actions.push(Action::Reply { to: pull.to, response: nothing_new(&self.turn, &pull) });
+        }
+    }
+}
+
+/// Deletes topics with their queues and offsets.
+pub(super) fn remove_topics(core: &mut Core, now: Millis, topics: Vec<Arc<str>>, actions: &mut Vec<Action>) {
+    for topic in topics {
+        core.catalogue.topics.remove(now, &topic);
+        // In a DLedger group its queues and offsets go when that is committed.
+        if core.leadership.log.member.is_none() {
+            tracing::info!(broker = %core.turn.identity, %topic, "topic deleted");
+            core.forget_topic(now, topic, actions);
         }
     }
 }
@@ -164,15 +165,6 @@ fn room_for_topics<'t>(catalogue: &Catalogue, topics: impl IntoIterator<Item = &
         return Err(TOPICS_FULL);
     }
     Ok(())
-}
-
-/// The retry topics of the groups that pop it, in both of their forms (`KeyBuilder.buildPopRetryTopic`).
-fn pop_retry_topics(catalogue: &Catalogue, consumption: &Consumption, topic: &str) -> Vec<Arc<str>> {
-    let names = consumption.offsets.groups_of(topic).flat_map(|group| {
-        let prefix = topic_name::RETRY_PREFIX;
-        [format!("{prefix}{group}_{topic}"), format!("{prefix}{group}+{topic}")]
-    });
-    names.filter_map(|name| catalogue.topics.get(&name).map(|(name, _)| Arc::clone(name))).collect()
 }
 
 /// GET_ALL_TOPIC_CONFIG: everything, or a page for clients that ask for pages.

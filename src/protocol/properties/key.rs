@@ -8,6 +8,8 @@ pub const TAGS: &str = "TAGS";
 pub const WAIT_STORE_MSG_OK: &str = "WAIT";
 /// Delay level, 1 to 18.
 pub const DELAY_TIME_LEVEL: &str = "DELAY";
+/// Ours: the queue of the original topic that a retry comes from, so that a reset of one queue finds its retries.
+pub const ORIGIN_QUEUE_ID: &str = "ORIGIN_QUEUE_ID";
 /// Java: `PROPERTY_RETRY_TOPIC`.
 pub const RETRY_TOPIC: &str = "RETRY_TOPIC";
 /// Java: `PROPERTY_ORIGIN_GROUP`.

@@ -146,7 +146,8 @@ impl Leases {
         self.cursors_of(pair).map(|(_, cursor)| cursor.leases.len() - cursor.visible.len()).sum()
     }
 
-    fn cursors_of<'a>(&'a self, pair: &'a TopicGroup) -> impl Iterator<Item = (&'a GroupQueue, &'a Cursor)> {
+    /// The cursors of a group in the queues of one topic.
+    pub fn cursors_of<'a>(&'a self, pair: &'a TopicGroup) -> impl Iterator<Item = (&'a GroupQueue, &'a Cursor)> {
         let before = GroupQueue { pair: pair.clone(), id: QueueId(-1) };
         self.cursors.range(before..).take_while(move |(queue, _)| queue.pair == *pair)
     }

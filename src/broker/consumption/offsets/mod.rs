@@ -222,6 +222,18 @@ impl ConsumerOffsets {
         self.committed.keys().filter(move |key| &*key.topic == topic).map(|key| &key.group)
     }
 
+    /// The groups that have offsets of a topic or have received messages of it. A group may be named twice.
+    pub fn readers_of<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = &'a Arc<str>> {
+        let pulled = self.pulled.keys().filter(move |key| &*key.topic == topic).map(|key| &key.group);
+        self.groups_of(topic).chain(pulled)
+    }
+
+    /// The queues in which a pair has an offset.
+    #[must_use]
+    pub fn queues_of(&self, pair: &TopicGroup) -> Vec<QueueId> {
+        self.committed.get(pair).into_iter().flat_map(|queues| queues.keys().copied()).collect()
+    }
+
     /// Every pair with its offsets.
     pub fn iter(&self) -> impl Iterator<Item = (&TopicGroup, &QueueOffsets)> {
         self.committed.iter()

@@ -1,8 +1,10 @@
 //! A consumer of group `g` on the topic `t` of two queues, against a broker's machine.
 
+mod admin;
 mod ordered;
 mod polling;
 mod recovery;
+mod retry_names;
 mod roles;
 mod unordered;
 

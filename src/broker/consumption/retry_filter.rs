@@ -1,0 +1,215 @@
+//! Which records of a retry topic a group receives. Pure.
+//!
+//! Clients derive the names of retry topics, and the names are ambiguous: `%RETRY%a_b_c` holds the POP retries of group `a` for topic `b_c`, those of
+//! group `a_b` for topic `c`, and the pull retries of group `a_b_c`. Each group has its own offsets in such a topic and skips the records of the others.
+//!
+//! A group also skips the retries that an admin operation has discarded. A [`Discard`] names them by the end of the log at that moment. It is an
+//! attribute of the retry topic, so it is saved and replicated with the topic table in every HA mode, and Java and older releases keep it unchanged.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use crate::protocol::ids::{Millis, PhysicalOffset};
+use crate::protocol::pop::Source;
+use crate::protocol::properties::key;
+use crate::protocol::record::{BodyCrc, RecordView};
+use crate::store::{Batch, GetStatus, Read};
+
+const ATTRIBUTE_PREFIX: &str = "discarded:";
+const ANY: &str = "*";
+
+/// Whose retries in a retry topic are meant.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Owner {
+    /// The POP retries of this group.
+    Pop(Arc<str>),
+    /// The retries of the group that the topic is named after: those of one original topic, or all.
+    Pull(Option<Arc<str>>),
+}
+
+/// Retries that are not delivered any more.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Discard {
+    /// Whose.
+    pub owner: Owner,
+    /// Only those that come from these queues of the original topic.
+    pub queues: Option<Range<i32>>,
+    /// They are stored before this position of the log.
+    pub end: PhysicalOffset,
+    /// And no later than this. After a failover has truncated the log, newer records may be stored before `end`.
+    pub time: Millis,
+}
+
+impl Discard {
+    /// Adds it to the attributes of a retry topic, and removes those whose records the log no longer has because it begins at `log_start`.
+    ///
+    /// Returns how many of the oldest had to go as well, so that the rest takes `bytes_max` at most.
+    pub fn add_to(
+        &self,
+        attributes: &mut BTreeMap<String, String>,
+        log_start: PhysicalOffset,
+        bytes_max: usize,
+    ) -> usize {
+        attributes.retain(|name, value| Discard::parse(name, value).is_none_or(|discard| discard.end > log_start));
+        attributes.insert(self.attribute_name(), format!("{}:{}", self.end, self.time));
+        let mut evicted = 0;
+        while attributes.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() > bytes_max
+            && let Some(oldest) = Discard::all_of(attributes).min_by_key(|discard| discard.end)
+            && attributes.remove(&oldest.attribute_name()).is_some()
+        {
+            evicted += 1;
+        }
+        evicted
+    }
+
+    /// Those in the attributes of a retry topic.
+    pub fn all_of(attributes: &BTreeMap<String, String>) -> impl Iterator<Item = Discard> {
+        attributes.iter().filter_map(|(name, value)| Discard::parse(name, value))
+    }
+
+    /// For example `discarded:pop:billing:*` or `discarded:pull:orders:2-3`.
+    fn attribute_name(&self) -> String {
+        let (kind, name) = match &self.owner {
+            Owner::Pop(group) => ("pop", &**group),
+            Owner::Pull(topic) => ("pull", topic.as_deref().unwrap_or(ANY)),
+        };
+        let queues = self.queues.as_ref().map_or(ANY.to_owned(), |queues| format!("{}-{}", queues.start, queues.end));
+        format!("{ATTRIBUTE_PREFIX}{kind}:{name}:{queues}")
+    }
+
+    fn parse(name: &str, value: &str) -> Option<Discard> {
+        let (owner, queues) = name.strip_prefix(ATTRIBUTE_PREFIX)?.rsplit_once(':')?;
+        let owner = match owner.split_once(':')? {
+            ("pop", group) => Owner::Pop(group.into()),
+            ("pull", topic) => Owner::Pull((topic != ANY).then(|| topic.into())),
+            _ => return None,
+        };
+        let queues = match queues.split_once('-') {
+            Some((start, end)) => Some(start.parse().ok()?..end.parse().ok()?),
+            None => None,
+        };
+        let (end, time) = value.split_once(':')?;
+        Some(Discard { owner, queues, end: PhysicalOffset(end.parse().ok()?), time: Millis(time.parse().ok()?) })
+    }
+
+    /// Whether it applies to a retry of the group that owns it. A retry that does not name its original queue is kept unless all queues are meant.
+    fn covers(&self, record: &RecordView<'_>) -> bool {
+        let queue = || record.property(key::ORIGIN_QUEUE_ID)?.parse().ok();
+        let is_of_topic = || match &self.owner {
+            Owner::Pull(Some(topic)) => record.property(key::RETRY_TOPIC) == Some(&**topic),
+            Owner::Pull(None) | Owner::Pop(_) => true,
+        };
+        record.physical_offset < self.end
+            && record.store_timestamp <= self.time
+            && is_of_topic()
+            && self.queues.as_ref().is_none_or(|queues| queue().is_some_and(|queue: i32| queues.contains(&queue)))
+    }
+}
+
+/// What one group receives of one of its retry topics.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RetryFilter {
+    topic: Arc<str>,
+    /// None for the group that the topic is named after.
+    pop_group: Option<Arc<str>>,
+    /// The topic may hold pull retries.
+    has_pull_group: bool,
+    discards: Vec<Discard>,
+}
+
+impl RetryFilter {
+    /// For the group that the retry topic is named after.
+    #[must_use]
+    pub fn of_pull_group(topic: &Arc<str>, attributes: &BTreeMap<String, String>) -> RetryFilter {
+        let discards = Discard::all_of(attributes).filter(|discard| matches!(discard.owner, Owner::Pull(_))).collect();
+        RetryFilter { topic: Arc::clone(topic), pop_group: None, has_pull_group: true, discards }
+    }
+
+    /// For a group whose POP retries the topic holds.
+    #[must_use]
+    pub fn of_pop_group(
+        topic: &Arc<str>,
+        attributes: &BTreeMap<String, String>,
+        group: &Arc<str>,
+        has_pull_group: bool,
+    ) -> RetryFilter {
+        let own = Owner::Pop(Arc::clone(group));
+        RetryFilter {
+            topic: Arc::clone(topic),
+            pop_group: Some(Arc::clone(group)),
+            has_pull_group: has_pull_group
+                || Discard::all_of(attributes).any(|discard| matches!(discard.owner, Owner::Pull(_))),
+            discards: Discard::all_of(attributes).filter(|discard| discard.owner == own).collect(),
+        }
+    }
+
+    /// Whether the record is the group's own and was not discarded. A pull retry may still be in its delay level.
+    #[must_use]
+    pub fn accepts(&self, record: &RecordView<'_>) -> bool {
+        let is_own = match (self.pop_group_of(record), &self.pop_group) {
+            (Some(owner), reader) => reader.as_deref() == Some(owner),
+            // Older Java brokers do not name the group in a POP retry.
+            (None, Some(_)) => !self.has_pull_group || record.property(key::RETRY_TOPIC).is_none(),
+            (None, None) => true,
+        };
+        is_own && !self.discards.iter().any(|discard| discard.covers(record))
+    }
+
+    /// Removes the other records from what a pull has read.
+    #[must_use]
+    pub fn apply(&self, batch: Batch) -> Batch {
+        if batch.read.status != GetStatus::Found {
+            return batch;
+        }
+        let (mut records, mut lengths, mut rest) = (Vec::new(), Vec::new(), &batch.records[..]);
+        for length in &batch.lengths {
+            let (record, behind) = rest.split_at(*length);
+            rest = behind;
+            if RecordView::parse(record, BodyCrc::Trust).ok().is_none_or(|record| self.accepts(&record)) {
+                records.extend_from_slice(record);
+                lengths.push(*length);
+            }
+        }
+        let status = if lengths.is_empty() { GetStatus::NoMatchedMessage } else { GetStatus::Found };
+        Batch { read: Read { status, bytes: records.len(), ..batch.read }, records: records.into(), lengths }
+    }
+
+    /// The group whose POP retry the record is. A pull retry, which names this topic as the target of its delay, may have inherited the property.
+    fn pop_group_of<'a>(&self, record: &RecordView<'a>) -> Option<&'a str> {
+        let group = record.property(key::ORIGIN_GROUP)?;
+        let is_pop_retry = Source::popped_topic(&self.topic, group) != &*self.topic
+            && record.property(key::REAL_TOPIC) != Some(&*self.topic);
+        is_pop_retry.then_some(group)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn discard(topic: &str, end: i64) -> Discard {
+        Discard { owner: Owner::Pull(Some(topic.into())), queues: None, end: PhysicalOffset(end), time: Millis(7) }
+    }
+
+    #[test]
+    fn discards_are_read_back_from_attributes() {
+        let all = [
+            Discard { owner: Owner::Pop("a-b".into()), queues: Some(2..3), ..discard("", 1) },
+            Discard { owner: Owner::Pull(None), ..discard("", 2) },
+            discard("t", 3),
+        ];
+        let mut attributes = BTreeMap::from([("reserve.time".to_owned(), "1".to_owned())]);
+        all.iter().for_each(|discard| assert_eq!(discard.add_to(&mut attributes, PhysicalOffset(0), 1_000), 0));
+        assert_eq!((Discard::all_of(&attributes).collect::<Vec<_>>(), attributes.len()), (all.to_vec(), 4));
+    }
+
+    #[test]
+    fn expired_discards_are_removed_and_then_the_oldest() {
+        let mut attributes = BTreeMap::new();
+        let mut add =
+            |topic, end, log_start| discard(topic, end).add_to(&mut attributes, PhysicalOffset(log_start), 50);
+        assert_eq!([add("d", 10, 0), add("c", 20, 0), add("b", 30, 10), add("a", 40, 10)], [0, 0, 0, 1]);
+        assert_eq!(Discard::all_of(&attributes).collect::<Vec<_>>(), [discard("a", 40), discard("b", 30)]);
+    }
+}

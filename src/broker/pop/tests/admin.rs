@@ -1,0 +1,277 @@
+//! Admin operations while messages are in flight or wait for their next attempt.
+
+use super::*;
+use crate::protocol::ids::{PhysicalOffset, QueueOffset};
+use crate::store::Patience;
+
+const ORDERED: &[(&str, &str)] = &[("order", "true")];
+
+/// The longest that a retry of [`send_back`] waits in its delay level.
+pub(super) const DELAY: i64 = 1_000;
+
+pub(super) fn operate(bench: &mut Bench, code: i32, fields: &[(&str, &str)]) {
+    let answer = answer(bench, code, fields);
+    assert_eq!(answer.code, 0, "{:?}", answer.remark);
+}
+
+fn reset_to_time(bench: &mut Bench, time: i64, more: &[(&str, &str)]) {
+    let time = time.to_string();
+    let fields = [&[("group", "g"), ("timestamp", &*time), ("isForce", "true")], more].concat();
+    operate(bench, request::INVOKE_BROKER_TO_RESET_OFFSET, &fields);
+}
+
+fn skip(bench: &mut Bench) {
+    reset_to_time(bench, -1, &[]);
+}
+
+pub(super) fn delete_topic(bench: &mut Bench, topic: &str) {
+    operate(bench, request::DELETE_TOPIC_IN_BROKER, &[("topic", topic)]);
+}
+
+pub(super) fn delete_group(bench: &mut Bench, group: &str, with_offsets: bool) {
+    let fields = [("groupName", group), ("cleanOffset", if with_offsets { "true" } else { "false" })];
+    operate(bench, request::DELETE_SUBSCRIPTIONGROUP, &fields);
+}
+
+fn set_queues(bench: &mut Bench, queues: &str) {
+    let fields =
+        [("readQueueNums", queues), ("writeQueueNums", queues), ("perm", "6"), ("topicFilterType", "SINGLE_TAG")];
+    operate(bench, request::UPDATE_AND_CREATE_TOPIC, &fields);
+}
+
+/// The bodies that a group pulls from the beginning of queue 0.
+pub(super) fn pull(bench: &mut Bench, group: &str, topic: &str) -> String {
+    let whose = [("consumerGroup", group), ("topic", topic), ("queueId", "0"), ("queueOffset", "0")];
+    let rest = [("sysFlag", "4"), ("subscription", "*"), ("commitOffset", "0"), ("suspendTimeoutMillis", "0")];
+    let body =
+        answer(bench, request::PULL_MESSAGE, &[&whose[..], &rest, &[("subVersion", "0")]].concat()).body.to_bytes();
+    let records = record::records(&body, BodyCrc::Check).map(Result::unwrap);
+    records.map(|record| String::from_utf8_lossy(record.body).into_owned()).collect::<Vec<_>>().join(" ")
+}
+
+/// A pull consumer receives a new message and fails to consume it.
+pub(super) fn send_back(bench: &mut Bench, group: &str, (topic, queue): (&str, i32), body: &str) {
+    let offset = bench.produce(topic, queue, body, "").ext.get("queueOffset").unwrap().parse().unwrap();
+    pull(bench, group, topic);
+    let unit = bench.machine.store.view().queue_unit(topic, QueueId(queue), QueueOffset(offset), Patience::MayBlock);
+    let PhysicalOffset(at) = unit.unwrap().unwrap().physical;
+    let fields = [("offset", &*at.to_string()), ("group", group), ("delayLevel", "1"), ("maxReconsumeTimes", "16")];
+    operate(bench, request::CONSUMER_SEND_MSG_BACK, &fields);
+}
+
+/// Group `g` has a retry in flight, one that waits, and a first delivery in flight.
+fn with_pending_work(lines: &str) -> Bench {
+    let mut bench = broker(lines, &["retried", "waits"]);
+    pop(&mut bench, &[]);
+    bench.pass(INVISIBLE);
+    assert_eq!(shown(&pop(&mut bench, &[("maxMsgNums", "1")])), "retried'");
+    bench.produce("t", 1, "hidden", "");
+    let first = pop(&mut bench, &[("maxMsgNums", "2")]);
+    assert_eq!(hide(&mut bench, first.iter().find(|got| got.body == "waits").unwrap(), 0, &[]), 0);
+    bench
+}
+
+/// Everything that the group receives from now on, sorted.
+fn drain(bench: &mut Bench) -> String {
+    wait(bench, 2 * INVISIBLE);
+    let mut got = pop(bench, &[]);
+    got.iter().for_each(|got| ack(bench, got));
+    got.sort_by(|one, other| one.body.cmp(&other.body));
+    shown(&got)
+}
+
+#[test]
+fn a_group_that_becomes_ordered_gets_its_waiting_retries_first() {
+    let bench = &mut broker("", &["a", "b"]);
+    pop(bench, &[]);
+    bench.pass(INVISIBLE);
+    bench.produce("t", 0, "new", "");
+    assert_eq!(shown(&pop(bench, &[("order", "true"), ("maxMsgNums", "2")])), "a' b'");
+    bench.pass(INVISIBLE);
+    assert_eq!(shown(&pop(bench, ORDERED)), "a'' b'' new");
+    restart(bench, true);
+    wait(bench, 2 * INVISIBLE);
+    let got = pop(bench, ORDERED);
+    assert_eq!(shown(&got), "a''' b''' new'");
+    got.iter().for_each(|got| ack(bench, got));
+    assert_eq!(drain(bench), "");
+}
+
+#[test]
+fn after_a_reset_a_group_gets_exactly_the_messages_from_that_time_on() {
+    let second = crate::broker::testing::START.0 + 1;
+    for (time, expected) in [(-1, ""), (0, "hidden retried waits"), (second, "hidden")] {
+        for (lines, restarts) in [("", false), ("", true), ("enableRetryTopicV2 = true", true)] {
+            let bench = &mut with_pending_work(lines);
+            reset_to_time(bench, time, &[]);
+            if restarts {
+                restart(bench, true);
+            }
+            assert_eq!(drain(bench), expected, "to {time}, {lines}, restart: {restarts}");
+        }
+    }
+}
+
+#[test]
+fn skipped_retries_are_no_lag_and_later_ones_are_delivered() {
+    let bench = &mut with_pending_work("");
+    skip(bench);
+    assert_eq!(bench.snapshot().lags.iter().map(|lag| lag.lag_messages).collect::<Vec<_>>(), [0, 0]);
+    bench.produce("t", 0, "later", "");
+    pop(bench, &[]);
+    assert_eq!(drain(bench), "later'");
+}
+
+#[test]
+fn a_reset_of_one_queue_keeps_the_retries_of_the_others() {
+    for (queue, expected) in [("0", "hidden'"), ("1", "retried'' waits''")] {
+        let bench = &mut with_pending_work("");
+        reset_to_time(bench, -1, &[("queueId", queue)]);
+        assert_eq!(drain(bench), expected);
+    }
+}
+
+#[test]
+fn a_reset_keeps_the_retries_of_a_removed_queue() {
+    let bench = &mut with_pending_work("");
+    set_queues(bench, "1");
+    bench.pass(INVISIBLE);
+    reset_to_time(bench, 0, &[]);
+    assert_eq!(drain(bench), "hidden' retried waits");
+}
+
+#[test]
+fn ordered_messages_in_flight_come_again_from_a_removed_queue() {
+    let bench = &mut broker("", &[]);
+    bench.produce("t", 1, "a", "");
+    pop(bench, ORDERED);
+    set_queues(bench, "1");
+    bench.pass(INVISIBLE);
+    assert_eq!(shown(&pop(bench, ORDERED)), "a'");
+}
+
+#[test]
+fn cloned_offsets_replace_the_pending_work_of_the_target_group() {
+    let bench = &mut with_pending_work("");
+    pop(bench, &[("consumerGroup", "done")]);
+    wait(bench, 2 * INVISIBLE);
+    operate(bench, request::CLONE_GROUP_OFFSET, &[("srcGroup", "done"), ("destGroup", "g"), ("offline", "true")]);
+    assert_eq!(drain(bench), "");
+}
+
+#[test]
+fn retries_are_deleted_with_their_topic_or_group() {
+    type Operation = fn(&mut Bench);
+    let operations: [(Operation, &str); 4] = [
+        (|bench| delete_topic(bench, "t"), ""),
+        (|bench| delete_group(bench, "g", true), "hidden retried waits"),
+        (
+            |bench| {
+                delete_group(bench, "g", true);
+                delete_topic(bench, "t");
+            },
+            "",
+        ),
+        (
+            |bench| {
+                delete_group(bench, "g", false);
+                delete_topic(bench, "t");
+            },
+            "",
+        ),
+    ];
+    for (operation, expected) in operations {
+        let bench = &mut with_pending_work("");
+        operation(bench);
+        assert!(bench.machine.core.catalogue.topics.get("%RETRY%g_t").is_none());
+        bench.create_topic("t");
+        restart(bench, true);
+        assert_eq!(drain(bench), expected);
+    }
+}
+
+#[test]
+fn a_group_that_is_deleted_without_its_offsets_loses_no_message() {
+    let bench = &mut with_pending_work("");
+    delete_group(bench, "g", false);
+    restart(bench, true);
+    assert_eq!(drain(bench), "hidden' retried'' waits''");
+}
+
+#[test]
+fn a_handle_from_before_a_deletion_or_a_reset_has_no_effect() {
+    let operations: [fn(&mut Bench); 4] = [
+        |bench| {
+            delete_topic(bench, "t");
+            bench.create_topic("t");
+            bench.produce("t", 0, "a", "");
+        },
+        |bench| delete_group(bench, "g", true),
+        |bench| delete_group(bench, "g", false),
+        |bench| reset(bench, "0"),
+    ];
+    for (index, operation) in operations.into_iter().enumerate() {
+        for order in ["false", "true"] {
+            let bench = &mut broker("", &["a"]);
+            let old = pop(bench, &[("order", order)]);
+            // All within one millisecond.
+            operation(bench);
+            assert_eq!(pop(bench, &[("order", order)]).len(), 1);
+            assert_eq!(hide(bench, &old[0], 1_000_000, &[]), 208);
+            ack(bench, &old[0]);
+            wait(bench, 2 * INVISIBLE);
+            assert_eq!(pop(bench, &[("order", order)]).len(), 1, "operation {index}, order {order}");
+        }
+    }
+}
+
+#[test]
+fn a_reset_is_answered_when_its_records_are_on_disk() {
+    let bench = &mut with_pending_work("");
+    bench.jobs_run = false;
+    let fields = [("group", "g"), ("timestamp", "-1"), ("isForce", "true")];
+    let id = bench.send(asking(request::INVOKE_BROKER_TO_RESET_OFFSET, &fields));
+    assert!(bench.answer(id).is_none());
+    bench.jobs_run = true;
+    bench.pass(1);
+    let view = bench.machine.store.view();
+    assert_eq!((bench.answer(id).map(|answer| answer.code), view.flushed()), (Some(0), view.log_range().1));
+}
+
+#[test]
+fn a_reset_in_the_first_turn_after_a_restart_applies_to_the_checkpoints_in_the_log() {
+    let bench = &mut with_pending_work("");
+    forget(bench, true);
+    reset(bench, "0");
+    assert_eq!(drain(bench), "hidden' retried waits");
+}
+
+#[test]
+fn admin_operations_discard_pull_retries_also_in_their_delay_level() {
+    type Operation = fn(&mut Bench);
+    let operations: [(Operation, &str); 5] = [
+        (skip, "other new"),
+        (|bench| reset_to_time(bench, -1, &[("queueId", "1")]), "due other new"),
+        (
+            |bench| {
+                delete_topic(bench, "t");
+                bench.create_topic("t");
+            },
+            "other new",
+        ),
+        (|bench| delete_group(bench, "g", true), "new"),
+        (|bench| delete_group(bench, "g", false), "due other delayed new"),
+    ];
+    for (operation, expected) in operations {
+        let bench = &mut broker("", &[]);
+        bench.create_topic("u");
+        send_back(bench, "g", ("t", 0), "due");
+        send_back(bench, "g", ("u", 0), "other");
+        bench.pass(DELAY);
+        send_back(bench, "g", ("t", 1), "delayed");
+        operation(bench);
+        send_back(bench, "g", ("t", 1), "new");
+        bench.pass(DELAY);
+        assert_eq!(pull(bench, "g", "%RETRY%g"), expected);
+    }
+}

@@ -1,0 +1,112 @@
+//! Derived retry topic names that are ambiguous or too long.
+
+use super::admin::{DELAY, delete_group, delete_topic, pull, send_back};
+use super::*;
+use crate::protocol::body::topic::TopicConfig;
+
+const SHARED: &str = "%RETRY%a_b_d";
+
+fn pop_as(bench: &mut Bench, group: &str, topic: &str) -> String {
+    shown(&pop(bench, &[("consumerGroup", group), ("topic", topic)]))
+}
+
+/// Three groups have one retry each in the same topic.
+fn with_shared_retry_topic() -> Bench {
+    let mut bench = broker("", &[]);
+    for (group, topic) in [("a", "b_d"), ("a_b", "d")] {
+        bench.create_topic(topic);
+        bench.produce(topic, 0, topic, "");
+        pop_as(&mut bench, group, topic);
+    }
+    bench.pass(INVISIBLE);
+    send_back(&mut bench, "a_b_d", ("t", 0), "t");
+    bench.pass(DELAY);
+    assert_eq!(bench.machine.store.view().queue_range(SHARED, QueueId(0)).max.0, 3);
+    bench
+}
+
+#[test]
+fn groups_that_share_a_retry_topic_get_and_lose_only_their_own_retries() {
+    type Operation = fn(&mut Bench);
+    let operations: [(Operation, [&str; 3]); 5] = [
+        (|_| (), ["b_d'", "d'", "t"]),
+        (
+            |bench| {
+                delete_topic(bench, "d");
+                bench.create_topic("d");
+            },
+            ["b_d'", "", "t"],
+        ),
+        (|bench| delete_group(bench, "a", true), ["b_d", "d'", "t"]),
+        // As `mqadmin deleteSubGroup` does it.
+        (
+            |bench| {
+                delete_group(bench, "a_b_d", true);
+                delete_topic(bench, SHARED);
+            },
+            ["b_d'", "d'", ""],
+        ),
+        (
+            |bench| {
+                delete_group(bench, "a_b_d", false);
+                delete_topic(bench, SHARED);
+            },
+            ["b_d'", "d'", ""],
+        ),
+    ];
+    for (operation, expected) in operations {
+        let bench = &mut with_shared_retry_topic();
+        operation(bench);
+        let pulled = pull(bench, "a_b_d", SHARED);
+        restart(bench, true);
+        assert_eq!([pop_as(bench, "a", "b_d"), pop_as(bench, "a_b", "d"), pulled], expected);
+    }
+}
+
+#[test]
+fn a_shared_retry_topic_is_deleted_with_its_last_user() {
+    let bench = &mut with_shared_retry_topic();
+    delete_group(bench, "a_b_d", true);
+    delete_topic(bench, SHARED);
+    delete_topic(bench, "d");
+    assert!(bench.machine.core.catalogue.topics.get(SHARED).is_some());
+    delete_group(bench, "a", true);
+    assert!(bench.machine.core.catalogue.topics.get(SHARED).is_none());
+}
+
+#[test]
+fn a_group_that_pops_the_retry_topic_of_another_adds_nothing_to_it() {
+    let bench = &mut broker("", &[]);
+    send_back(bench, "owner", ("t", 0), "a");
+    bench.pass(DELAY);
+    for expected in ["a'", "a''"] {
+        assert_eq!(pop_as(bench, "g", "%RETRY%owner"), expected);
+        bench.pass(INVISIBLE);
+    }
+    assert_eq!(pull(bench, "owner", "%RETRY%owner"), "a");
+}
+
+#[test]
+fn a_message_whose_retry_topic_name_is_too_long_comes_again_from_its_queue() {
+    let (group, topic) = ("g".repeat(115), format!("%DLQ%{}", "d".repeat(130)));
+    for lines in ["", "enableRetryTopicV2 = true"] {
+        let bench = &mut broker(lines, &[]);
+        bench.create_topic(&topic);
+        bench.produce(&topic, 0, "a", "");
+        for expected in ["a", "a'", "a''"] {
+            assert_eq!(pop_as(bench, &group, &topic), expected);
+            restart(bench, true);
+            wait(bench, 2 * INVISIBLE);
+        }
+        assert!(bench.machine.core.catalogue.topics.names().all(|name| name.len() <= 255));
+    }
+}
+
+#[test]
+fn a_too_long_name_in_an_older_store_is_not_registered() {
+    let bench = &mut broker("", &[]);
+    let topic_name = format!("%RETRY%{}", "x".repeat(251));
+    bench.machine.core.catalogue.topics.put(bench.now.wall, TopicConfig { topic_name, ..TopicConfig::default() });
+    let registered = bench.machine.core.announcement().topics;
+    assert_eq!(registered.topic_config_table.len() + 1, bench.machine.core.catalogue.topics.len());
+}
