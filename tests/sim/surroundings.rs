@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mqcontainer::broker::Upstream;
-use mqcontainer::broker::action::{Action, AfterCall, AfterEscape, ConfigFile, RequestId};
+use mqcontainer::broker::action::{Action, AfterCall, AfterEscape, ConfigFile, OffsetSearch, RequestId};
 use mqcontainer::broker::core::Core;
+use mqcontainer::broker::event::Event;
 use mqcontainer::broker::machine::{Before, Host, Writing};
 use mqcontainer::broker::scan::Scan;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::{PhysicalOffset, QueueOffset};
-use mqcontainer::store::{Job, View};
+use mqcontainer::store::{Job, Patience, ReadError, View};
 
 use crate::member::member_at;
 
@@ -36,6 +37,24 @@ pub struct Call {
     pub command: Command,
     pub timeout_millis: u64,
     pub then: AfterCall,
+}
+
+/// The search of a reset, which every world runs as it runs scans.
+pub fn offset_search(search: OffsetSearch) -> Arc<dyn Scan> {
+    #[derive(Debug)]
+    struct Search(OffsetSearch);
+
+    impl Scan for Search {
+        fn read(&self, view: &View, patience: Patience) -> Result<Event, ReadError> {
+            let offsets = mqcontainer::broker::offsets_of_time(view, &self.0, patience)?;
+            Ok(Event::OffsetsFound { search: Box::new(self.0.clone()), offsets: Ok(offsets) })
+        }
+
+        fn failed(&self, reason: String) -> Event {
+            Event::OffsetsFound { search: Box::new(self.0.clone()), offsets: Err(reason) }
+        }
+    }
+    Arc::new(Search(search))
 }
 
 /// All that a turn leaves to the world.
@@ -106,6 +125,7 @@ impl Host for Wishes {
             }
             Action::ReadDelayed { level, from } => self.reads.push((level, from)),
             Action::Scan(scan) => self.scans.push(scan),
+            Action::FindOffsets { search } => self.scans.push(offset_search(*search)),
             Action::Escape { message, then, .. } => self.escapes.push((message.body.to_vec(), then)),
             Action::Follow(upstream) => self.follows = Some(upstream),
             // Nobody pulls here, and nobody looks at what NameServers and clients are told.

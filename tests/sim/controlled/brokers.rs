@@ -21,6 +21,7 @@ use super::network::Reply;
 use super::watch::Seen;
 use super::{Draws, World, configuration, controllers};
 use crate::disk::{Chance, Crash, SimDisk};
+use crate::surroundings::offset_search;
 
 pub struct Broker {
     pub group: usize,
@@ -91,7 +92,10 @@ impl Host for Wishes {
     }
 
     fn act(&mut self, _: &Core, action: Action) {
-        self.actions.push(action);
+        self.actions.push(match action {
+            Action::FindOffsets { search } => Action::Scan(offset_search(*search)),
+            action => action,
+        });
     }
 
     fn persist(&mut self, file: ConfigFile, content: Vec<u8>, _: Option<Before>) {

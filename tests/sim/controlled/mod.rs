@@ -16,6 +16,7 @@ mod faults;
 mod kinds;
 mod links;
 mod network;
+mod pop_admin;
 mod pops;
 mod seeds;
 mod watch;
@@ -144,13 +145,18 @@ impl World {
 
     /// The world with this number among those in which nothing that was answered is taken back, with its faults to come, and its seed.
     fn that_takes_nothing_back(number: u64) -> (World, u64) {
+        let (mut world, seed) = World::without_faults_that_takes_nothing_back(number);
+        world.after(FAULTS_FROM, World::make_faults);
+        world.after(FAULTS_UNTIL, World::heal);
+        (world, seed)
+    }
+
+    fn without_faults_that_takes_nothing_back(number: u64) -> (World, u64) {
         let is_strict = |draws: Draws| draws.is_sync && draws.all_ack;
         let seed = (0..).filter(|seed| is_strict(Draws::new(&mut Chance::new(*seed)))).nth(number as usize).unwrap();
         let mut world = World::new(seed, None, false);
         // Times go from one master to the next by the wall clock.
         world.processes.iter_mut().for_each(|process| process.rate = 1_000);
-        world.after(FAULTS_FROM, World::make_faults);
-        world.after(FAULTS_UNTIL, World::heal);
         (world, seed)
     }
 

@@ -41,6 +41,8 @@ pub enum Asked {
     Timer,
     /// Somebody who pops.
     Pop(crate::pops::consumers::Purpose),
+    /// The client that administers while it pops, for its request with this number.
+    PopAdmin(u64),
     /// A producer, for a message with this body.
     Send {
         producer: usize,
@@ -290,6 +292,7 @@ impl World {
                 let now = self.wall();
                 self.pops.as_mut().unwrap().answered(purpose, answer, now)
             }
+            Asked::PopAdmin(request) => self.pop_admin.as_mut().unwrap().answered(request, answer),
             Asked::Timer => {
                 self.timers.answered(answer);
                 Ok(())

@@ -34,6 +34,7 @@ mod losses;
 mod member;
 mod mistakes;
 mod operators;
+mod pop_admin;
 mod pops;
 mod replacing;
 mod seeds;
@@ -167,6 +168,7 @@ enum Happening {
     SendDelayed,
     SendTimer,
     Pop,
+    AdministerPops,
     Consume {
         consumer: usize,
     },
@@ -233,6 +235,7 @@ struct World {
     delays: Delays,
     timers: timers::Timers,
     pops: Option<crate::pops::consumers::Consumers>,
+    pop_admin: Option<crate::pops::admin::Client>,
     settings: Settings,
     damage: Damage,
     replacing: Replacing,
@@ -267,6 +270,7 @@ fn world(seed: u64, bug: Option<Bug>) -> World {
         delays: Delays::default(),
         timers: timers::Timers::default(),
         pops: None,
+        pop_admin: None,
         damage: Damage::default(),
         replacing: Replacing::default(),
         settings: Settings::default(),
@@ -435,6 +439,7 @@ impl World {
         self.delays.is_empty()
             && self.timers.is_done()
             && self.pops.as_ref().is_none_or(|consumers| consumers.check_done().is_ok())
+            && self.pop_admin.as_ref().is_none_or(|client| client.check_done().is_ok())
             && self.transactions.are_done()
             && !self.is_replacing()
             && !self.leads_with_damage()
@@ -520,6 +525,7 @@ impl World {
             Happening::SendDelayed => self.send_delayed(),
             Happening::SendTimer => self.send_timer(),
             Happening::Pop => self.pop_something(),
+            Happening::AdministerPops => self.administer_pops(),
             Happening::Consume { consumer } => self.consume(consumer),
             Happening::Create => self.create(),
             Happening::Prepare => self.prepare(),

@@ -126,6 +126,7 @@ impl Host for Outcome {
             Action::Pull { pull } => self.pulls.push(*pull),
             Action::ReadDelayed { level, from } => self.reads.push((level, from)),
             Action::Scan(scan) => self.scans.push(scan),
+            Action::FindOffsets { search } => self.scans.push(crate::surroundings::offset_search(*search)),
             Action::AskSource { command, then } => self.calls.push(Call { to: self.source, command, then }),
             _ => {}
         }

@@ -2,6 +2,7 @@
 //!
 //! `SIM_SEEDS=n cargo test --test sim pop_seeds` runs so many of each, `SIM_SEED=n` one.
 
+pub mod admin;
 pub mod consumers;
 
 use std::collections::BTreeMap;

@@ -110,8 +110,11 @@ impl Broker {
         for scan in wishes.scans {
             self.inputs.push(Input::Event(scan.run(&self.view())));
         }
-        for FileWrite { kind, content, .. } in wishes.files {
+        for FileWrite { kind, content, before } in wishes.files {
             let Kind::Table(file) = kind else { continue };
+            if let Some(before) = before {
+                before(&self.disk).unwrap();
+            }
             let result = self.disk.replace(&self.config.store.config_dir().join(file.file_name()), &content, None);
             self.inputs
                 .push(Input::Event(Event::Persisted { file, result: result.map_err(|error| error.to_string()) }));
