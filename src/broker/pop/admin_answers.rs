@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 
 use super::entry::{answer_when, goal, reached};
+use super::replay::ReviveLog;
 use crate::broker::action::{Action, ConfigFile, RequestId};
 use crate::broker::core::Core;
 use crate::broker::error::Error;
@@ -56,18 +57,29 @@ impl AdminAnswers {
 }
 
 /// The response to this request is to pass through [`hold`].
-pub fn expect(core: &mut Core, to: RequestId) {
-    if core.leadership.delivers(&core.turn) {
-        let tenure = core.pops.tenures + u64::from(core.pops.tenure.is_none());
-        let files = match core.leadership.in_group() {
-            Some(_) => Vec::new(),
-            None => vec![ConfigFile::offsets(&core.turn.config.store), ConfigFile::Topics],
-        };
-        core.pops.admin_answers.expected.insert(to, Expected { tenure, files });
-        // The offsets are due now, so that they are written together with the other tables.
-        let interval = millis(core.turn.config.consumer_offset_flush_interval);
-        core.answers.files.offsets_saved = core.turn.time.steady.plus(-interval);
+///
+/// # Errors
+/// [`Error::Busy`] at a master that cannot end leases now, because it is joining its group or has lost its lease.
+pub fn expect(core: &mut Core, to: RequestId) -> Result<(), Error> {
+    if !core.leadership.delivers(&core.turn) {
+        if !core.turn.is_slave()
+            && ReviveLog::new(&core.turn).has_unfinished(&core.turn.view, &core.consumption.offsets)
+        {
+            let reason = "this broker does not serve consumers now, and messages may be in flight; try again";
+            return Err(Error::Busy { reason: reason.to_owned() });
+        }
+        return Ok(());
     }
+    let tenure = core.pops.tenures + u64::from(core.pops.tenure.is_none());
+    let files = match core.leadership.in_group() {
+        Some(_) => Vec::new(),
+        None => vec![ConfigFile::offsets(&core.turn.config.store), ConfigFile::Topics],
+    };
+    core.pops.admin_answers.expected.insert(to, Expected { tenure, files });
+    // The offsets are due now, so that they are written together with the other tables.
+    let interval = millis(core.turn.config.consumer_offset_flush_interval);
+    core.answers.files.offsets_saved = core.turn.time.steady.plus(-interval);
+    Ok(())
 }
 
 /// Takes an expected response that the rest of the broker would send now. Returns it if it is a refusal, which promises nothing.

@@ -34,7 +34,7 @@ impl Core {
         actions: &mut Vec<Action>,
     ) -> Result<Outcome, Error> {
         if CHANGES_PENDING_WORK.contains(&command.code) {
-            admin_answers::expect(self, to);
+            admin_answers::expect(self, to)?;
         }
         match command.code {
             request::DELETE_TOPIC_IN_BROKER => self.delete_topic(now, command, actions),

@@ -51,6 +51,10 @@ impl Core {
         let header = ResetOffsetRequest::decode(&command.ext)?;
         let (topic, config) = self.catalogue.topic(header.topic)?;
         let (group, _) = self.catalogue.group(header.group)?;
+        // POP is loaded once everything that earlier leaders have acknowledged is in the queues. Until then a skip would miss those messages.
+        if self.leadership.may_lag(&self.turn) && self.pops.leases().is_none() {
+            return Err(Error::Busy { reason: "this broker has just been elected, try again".to_owned() });
+        }
         let queue = header.queue_id.filter(|queue| queue.0 >= 0);
         if let Some(queue) = queue.filter(|queue| queue.0 >= config.read_queue_nums) {
             let (topic, client) = (topic.to_string(), client.remote.to_string());

@@ -166,7 +166,7 @@ impl Leadership {
     /// Whether somebody in the DLedger group may have shown more than this member: everybody but a leader that is sure to be the only one, has
     /// committed something of its own term, and shows all that is committed. Its queues end later than here, and a consumer that is
     /// further must not be sent back.
-    fn may_lag(&self, turn: &Turn) -> bool {
+    pub(super) fn may_lag(&self, turn: &Turn) -> bool {
         if let Some(replica) = self.replica() {
             return self.is_fenced(turn) || !replica.shows_all(turn.view.dispatched());
         }

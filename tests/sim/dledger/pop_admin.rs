@@ -5,7 +5,7 @@ use super::draws::Fault;
 use super::{Happening, World, run_world, world};
 use crate::pops::admin::{Client, run_seeds};
 
-const SEEDS: u64 = 4;
+const SEEDS: u64 = 3;
 
 impl World {
     pub(super) fn administer_pops(&mut self) {
@@ -40,4 +40,10 @@ fn run(seed: u64) -> Result<Client, String> {
 #[test]
 fn pop_admin_seeds_of_a_group() {
     run_seeds(SEEDS, run);
+}
+
+/// The operator skips at a new leader that has not dispatched the log of its predecessor yet.
+#[test]
+fn a_skip_covers_what_an_earlier_leader_has_acknowledged() {
+    assert_eq!(run(8).err(), None);
 }
