@@ -21,8 +21,12 @@ pub trait Scan: Debug + Send + Sync {
     /// What the core hears when the read has failed.
     fn failed(&self, reason: String) -> Event;
 
-    /// Reads on the caller's thread, however long it takes.
+    /// Reads on the caller's thread, however long it takes. Like a reader, it tries the page cache first.
     fn run(&self, view: &View) -> Event {
-        self.read(view, Patience::MayBlock).unwrap_or_else(|error| self.failed(error.to_string()))
+        let read = match self.read(view, Patience::CachedOnly) {
+            Err(ReadError::WouldBlock) => self.read(view, Patience::MayBlock),
+            read => read,
+        };
+        read.unwrap_or_else(|error| self.failed(error.to_string()))
     }
 }

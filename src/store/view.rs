@@ -218,12 +218,19 @@ impl View {
     }
 
     /// Whether a message lies so close to the end of the log that it counts as in memory (Java:
-    /// `checkInMemByConsumeOffset`).
-    #[must_use]
-    pub fn is_recent(&self, topic: &str, queue: QueueId, offset: QueueOffset) -> bool {
-        let unit = self.queue_unit(topic, queue, offset, Patience::CachedOnly);
-        let Ok(Some(unit)) = unit else { return false };
-        self.shared.dispatched() - unit.physical <= self.shared.options.hot_bytes()
+    /// `checkInMemByConsumeOffset`). `None` if the queue has no such message.
+    ///
+    /// # Errors
+    /// As [`View::record_at`].
+    pub fn is_recent(
+        &self,
+        topic: &str,
+        queue: QueueId,
+        offset: QueueOffset,
+        patience: Patience,
+    ) -> Result<Option<bool>, ReadError> {
+        let unit = self.queue_unit(topic, queue, offset, patience)?;
+        Ok(unit.map(|unit| self.shared.dispatched() - unit.physical <= self.shared.options.hot_bytes()))
     }
 
     /// When a message was stored (Java: `getMessageStoreTimeStamp`).

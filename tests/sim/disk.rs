@@ -9,6 +9,8 @@
 //!
 //! Sectors of 512 bytes are atomic. A failed sync leaves the sectors it covered to chance for ever, as Linux does, and the next
 //! sync of the file succeeds without them. All chance comes from one seed.
+//!
+//! After any crash the page cache is cold: a cache-only read of a page fails until a blocking read has loaded it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -20,6 +22,7 @@ use mqcontainer::env::{DeviceId, Disk, DiskSpace, Entry, File, LockGuard, OpenMo
 use mqcontainer::protocol::record::RecordHead;
 
 const SECTOR: usize = 512;
+const PAGE: usize = 4_096;
 
 /// Numbers from a seed (splitmix64).
 #[derive(Clone, Debug)]
@@ -111,6 +114,12 @@ struct Inode {
     modified_millis: i64,
     /// Bytes were lost while the whole volume was synced; the file's own next sync tells so, as Linux does.
     has_lost: bool,
+    /// Pages that are not in the page cache.
+    cold: BTreeSet<usize>,
+}
+
+fn pages(start: usize, len: usize) -> Range<usize> {
+    start / PAGE..(start + len).div_ceil(PAGE)
 }
 
 impl SimDisk {
@@ -155,6 +164,15 @@ impl SimDisk {
         if crash == Crash::Power {
             state.boot.1 += 1;
             state.lose_unsynced();
+        }
+        drop(state);
+        self.drop_caches();
+    }
+
+    /// Evicts every page from the page cache.
+    pub fn drop_caches(&self) {
+        for inode in self.lock_state().inodes.values_mut() {
+            inode.cold = inode.used.iter().map(|sector| sector * SECTOR / PAGE).collect();
         }
     }
 
@@ -676,15 +694,22 @@ impl SimFile {
 
 impl File for SimFile {
     fn read_exact_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
-        let state = self.state()?;
-        let content = &state.inodes[&self.inode].current;
+        let mut state = self.state()?;
+        let Inode { current, cold, .. } = state.inodes.get_mut(&self.inode).unwrap();
         let start = usize::try_from(offset).unwrap();
-        let found = content.get(start..start + buffer.len()).ok_or(io::ErrorKind::UnexpectedEof)?;
+        let found = current.get(start..start + buffer.len()).ok_or(io::ErrorKind::UnexpectedEof)?;
         buffer.copy_from_slice(found);
+        while let Some(page) = cold.range(pages(start, buffer.len())).next().copied() {
+            cold.remove(&page);
+        }
         Ok(())
     }
 
     fn try_read_exact_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<bool> {
+        let wanted = pages(usize::try_from(offset).unwrap(), buffer.len());
+        if self.state()?.inodes[&self.inode].cold.range(wanted).next().is_some() {
+            return Ok(false);
+        }
         self.read_exact_at(offset, buffer).map(|()| true)
     }
 

@@ -10,10 +10,11 @@ use crate::broker::consumption::offsets::TopicGroup;
 use crate::broker::turn::Turn;
 use crate::protocol::ids::QueueOffset;
 use crate::protocol::topic_name;
-use crate::store::Range;
+use crate::store::{Patience, Range, ReadError, View};
 
 impl Tenure {
-    /// Sees to it that a group has a cursor within the queue's `range`, in step with its committed offset.
+    /// Sees to it that a group has a cursor within the queue's `range`, in step with its committed offset. A new group
+    /// gets none yet if its first offset has to be read from disk; see [`offset_by_age`].
     pub fn place_cursor(&mut self, queue: &GroupQueue, range: Range, from_oldest: bool, cx: &mut Context<'_>) {
         let (GroupQueue { pair, id }, now) = (queue, cx.turn.time.wall);
         cx.consumption.offsets.take_reset(&pair.topic, &pair.group, *id);
@@ -24,17 +25,32 @@ impl Tenure {
             _ => {}
         }
         if self.leases.cursor(queue).is_none() {
-            let cursor = self.leases.cursor_mut(queue);
-            cursor.committed = committed;
-            cursor.next =
-                committed.filter(|at| at.0 >= 0).unwrap_or_else(|| first_offset(queue, range, from_oldest, cx.turn));
-            self.moved(queue, cx);
+            let start = committed.filter(|at| at.0 >= 0).or_else(|| first_offset(queue, range, from_oldest, cx.turn));
+            let Some(start) = start else { return };
+            self.create_cursor(queue, start, cx);
         }
         // A crash has taken the end of the queue. At a slave the master still has it.
         if self.writes && self.leases.cursor_mut(queue).next > range.max {
             cx.consumption.offsets.commit(now, &pair.topic, &pair.group, *id, range.max);
             self.follow_offset(queue, cx);
         }
+    }
+
+    /// A new group begins at the offset that a read has found, unless the group or the queue has changed meanwhile.
+    pub fn start_at(&mut self, queue: &GroupQueue, start: QueueOffset, cx: &mut Context<'_>) {
+        let is_new = self.leases.cursor(queue).is_none()
+            && cx.consumption.offsets.committed(&queue.pair, queue.id).is_none_or(|at| at.0 < 0);
+        let exists = cx.catalogue.groups.get(&queue.pair.group).is_some()
+            && start < cx.turn.view.queue_range(&queue.pair.topic, queue.id).max;
+        if is_new && exists {
+            self.create_cursor(queue, start, cx);
+        }
+    }
+
+    fn create_cursor(&mut self, queue: &GroupQueue, start: QueueOffset, cx: &mut Context<'_>) {
+        let cursor = self.leases.cursor_mut(queue);
+        (cursor.next, cursor.committed) = (start, cx.consumption.offsets.committed(&queue.pair, queue.id));
+        self.moved(queue, cx);
     }
 
     /// A cursor has moved on, or one of its leases has ended.
@@ -171,10 +187,29 @@ impl Tenure {
     }
 }
 
-/// Where a group begins that has never read a queue (Java: `getInitOffset`).
-fn first_offset(queue: &GroupQueue, range: Range, from_oldest: bool, turn: &Turn) -> QueueOffset {
-    let topic = &queue.pair.topic;
-    let is_young =
-        || turn.config.pop.begins_with_recent && range.min.0 == 0 && turn.view.is_recent(topic, queue.id, range.min);
-    if from_oldest || topic_name::is_retry(topic) || is_young() { range.min } else { range.min.max(range.max + -1) }
+/// Where a group begins that has never read a queue (Java: `getInitOffset`). `None` if the page cache does not tell.
+fn first_offset(queue: &GroupQueue, range: Range, from_oldest: bool, turn: &Turn) -> Option<QueueOffset> {
+    if from_oldest || topic_name::is_retry(&queue.pair.topic) {
+        Some(range.min)
+    } else if turn.config.pop.begins_with_recent && range.min.0 == 0 {
+        offset_by_age(&turn.view, queue, range, Patience::CachedOnly).ok()
+    } else {
+        Some(last_offset(range))
+    }
+}
+
+/// The first offset of a new group in a queue of which nothing has expired. The group skips to the last message only if
+/// the first one is known to be old.
+pub(super) fn offset_by_age(
+    view: &View,
+    queue: &GroupQueue,
+    range: Range,
+    patience: Patience,
+) -> Result<QueueOffset, ReadError> {
+    let is_old = view.is_recent(&queue.pair.topic, queue.id, range.min, patience)? == Some(false);
+    Ok(if is_old { last_offset(range) } else { range.min })
+}
+
+fn last_offset(range: Range) -> QueueOffset {
+    range.min.max(range.max + -1)
 }

@@ -27,13 +27,16 @@ use crate::protocol::record::{self, BodyCrc, NewRecord, RecordView};
 const OVERTIME_MILLIS: i64 = 200;
 
 impl Tenure {
-    pub fn grant(&mut self, Harvest { pair, batches }: Harvest, cx: &mut Context<'_>) {
+    pub fn grant(&mut self, Harvest { pair, starts, batches }: Harvest, cx: &mut Context<'_>) {
         self.polls.reads -= 1;
         self.polls.wake(&pair);
         let reading = self.polls.get_mut(&pair).map(|known| std::mem::replace(&mut known.reading, Reading::No));
         match batches {
             _ if reading != Some(Reading::Yes) => {}
-            Ok(batches) => batches.into_iter().for_each(|batch| self.grant_batch(&pair, batch, cx)),
+            Ok(batches) => {
+                starts.iter().for_each(|(queue, start)| self.start_at(queue, *start, cx));
+                batches.into_iter().for_each(|batch| self.grant_batch(&pair, batch, cx));
+            }
             Err(reason) => {
                 let (error, polls) = (Error::Read { reason }, self.polls.take(&pair, &|_| true));
                 cx.actions

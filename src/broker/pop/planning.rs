@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::Context;
 use super::polls::{Kind, Poll, Reading, Waiting, popped};
-use super::reading::{ReadMessages, Route, Supply};
+use super::reading::{NewQueue, ReadMessages, Route, Supply};
 use super::requests::{check_readable, nothing};
 use super::tenure::Tenure;
 use crate::broker::action::Action;
@@ -65,13 +65,15 @@ impl Tenure {
                     .extend(polls.iter().map(|poll| Action::Reply { to: poll.to, response: error.to_response() }));
             }
         };
-        let mut read =
-            ReadMessages { tenure: self.number, pair: pair.clone(), supplies: Vec::new(), routes: Vec::new() };
+        let mut read = ReadMessages::new(self.number, pair.clone());
         if !self.plan_repetition(&mut read) {
-            read.supplies = self.supplies(pair, &topic, cx);
-            self.plan_routes(&mut read, priority_percent(&topic, &group), cx);
+            read.supplies = self.supplies(pair, &topic, &mut read.new_queues, cx);
+            // No poll is told that there is nothing before the group has a cursor in every queue.
+            if read.new_queues.is_empty() {
+                self.plan_routes(&mut read, priority_percent(&topic, &group), cx);
+            }
         }
-        if let Some(subscription) = self.polls.get_mut(pair).filter(|_| !read.routes.is_empty()) {
+        if let Some(subscription) = self.polls.get_mut(pair).filter(|_| !read.is_empty()) {
             subscription.reading = Reading::Yes;
             self.polls.reads += 1;
             cx.actions.push(Action::Scan(Arc::new(read)));
@@ -108,7 +110,14 @@ impl Tenure {
     }
 
     /// The queues that have something for the group: those of the topic by their ids, then those of its retry topics.
-    fn supplies(&mut self, pair: &TopicGroup, topic: &TopicConfig, cx: &mut Context<'_>) -> Vec<Supply> {
+    /// Queues in which the group's first offset has to be read from disk are added to `new_queues` instead.
+    fn supplies(
+        &mut self,
+        pair: &TopicGroup,
+        topic: &TopicConfig,
+        new_queues: &mut Vec<NewQueue>,
+        cx: &mut Context<'_>,
+    ) -> Vec<Supply> {
         let Some([v1, v2]) = self.polls.get(pair).map(|known| known.retry_topics.clone()) else { return Vec::new() };
         let options = &cx.turn.config.pop;
         let retries = [(!options.retry_v2 || options.reads_retry_v1).then_some(v1), Some(v2)];
@@ -122,7 +131,7 @@ impl Tenure {
                 GroupQueue { pair: TopicGroup { topic: name, group: Arc::clone(&pair.group) }, id: QueueId(0) };
             for id in 0..queues {
                 queue.id = QueueId(id);
-                supplies.extend(self.supply(pair, &queue, cx));
+                supplies.extend(self.supply(pair, &queue, new_queues, cx));
             }
             // Messages in flight come again although their queue was removed meanwhile.
             let removed = self.leases.cursors_of(&queue.pair).filter(|(other, _)| other.id.0 >= queues);
@@ -134,17 +143,28 @@ impl Tenure {
         supplies
     }
 
-    fn supply(&mut self, pair: &TopicGroup, queue: &GroupQueue, cx: &mut Context<'_>) -> Option<Supply> {
+    fn supply(
+        &mut self,
+        pair: &TopicGroup,
+        queue: &GroupQueue,
+        new_queues: &mut Vec<NewQueue>,
+        cx: &mut Context<'_>,
+    ) -> Option<Supply> {
         let is_retry = queue.pair.topic != pair.topic;
         let range = cx.turn.view.queue_range(&queue.pair.topic, queue.id);
         if is_retry && (range.max.0 == 0 || cx.catalogue.is_closed(cx.turn, &queue.pair.topic)) {
             return None;
         }
         let pop = self.polls.of(pair).find(|poll| poll.kind == Kind::Pop && poll.reads(queue.id, is_retry));
-        if let Some(from_oldest) = pop.map(|poll| poll.from_oldest) {
+        let from_oldest = pop.map(|poll| poll.from_oldest);
+        if let Some(from_oldest) = from_oldest {
             self.place_cursor(queue, range, from_oldest, cx);
         }
         let Some(cursor) = self.leases.cursor(queue) else {
+            if from_oldest.is_some() {
+                new_queues.push(NewQueue { queue: queue.clone(), range });
+                return None;
+            }
             // Who only looks does not decide where the group begins.
             let from = cx.consumption.offsets.committed(&queue.pair, queue.id).unwrap_or_default().max(range.min);
             return (from < range.max).then(|| Supply::new(queue.clone(), is_retry, from..range.max));

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::cursors::offset_by_age;
 use super::polls::Poll;
 use super::{Found, Scanned};
 use crate::broker::consumption::leases::{CheckpointId, GroupQueue, Lease};
@@ -17,7 +18,7 @@ use crate::protocol::filter::TagFilter;
 use crate::protocol::ids::{QueueId, QueueOffset};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name;
-use crate::store::{Patience, ReadError, ReadRequest, RunLimit, View};
+use crate::store::{self, Patience, ReadError, ReadRequest, RunLimit, View};
 
 /// An answer takes no more messages once it has so many bytes.
 const ANSWER_BYTES: usize = 1 << 20;
@@ -109,28 +110,50 @@ pub(super) struct Batch {
 #[derive(Debug)]
 pub(super) struct Harvest {
     pub pair: TopicGroup,
+    /// Where the group begins in its new queues.
+    pub starts: Vec<(GroupQueue, QueueOffset)>,
     pub batches: Result<Vec<Batch>, String>,
+}
+
+/// A queue that a group pops for the first time, with its range at that moment.
+#[derive(Debug)]
+pub(super) struct NewQueue {
+    pub queue: GroupQueue,
+    pub range: store::Range,
 }
 
 #[derive(Debug)]
 pub(super) struct ReadMessages {
     pub tenure: u64,
     pub pair: TopicGroup,
+    pub new_queues: Vec<NewQueue>,
     pub supplies: Vec<Supply>,
     pub routes: Vec<Route>,
 }
 
 impl ReadMessages {
-    fn event(&self, batches: Result<Vec<Batch>, String>) -> Event {
+    pub fn new(tenure: u64, pair: TopicGroup) -> ReadMessages {
+        ReadMessages { tenure, pair, new_queues: Vec::new(), supplies: Vec::new(), routes: Vec::new() }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.new_queues.is_empty() && self.routes.is_empty()
+    }
+
+    fn event(&self, starts: Vec<(GroupQueue, QueueOffset)>, batches: Result<Vec<Batch>, String>) -> Event {
         Event::Pop(Scanned {
             tenure: self.tenure,
-            found: Found::Messages(Harvest { pair: self.pair.clone(), batches }),
+            found: Found::Messages(Harvest { pair: self.pair.clone(), starts, batches }),
         })
     }
 }
 
 impl Scan for ReadMessages {
     fn read(&self, view: &View, patience: Patience) -> Result<Event, ReadError> {
+        let mut starts = Vec::new();
+        for NewQueue { queue, range } in &self.new_queues {
+            starts.push((queue.clone(), offset_by_age(view, queue, *range, patience)?));
+        }
         let mut reader = Reader { view, patience, bytes: 0, passed: 0, room: 0, answer_bytes: 0 };
         let mut supplies = self.supplies.clone();
         let mut batches = Vec::with_capacity(self.routes.len());
@@ -150,11 +173,11 @@ impl Scan for ReadMessages {
             }
             batches.push(batch);
         }
-        Ok(self.event(Ok(batches)))
+        Ok(self.event(starts, Ok(batches)))
     }
 
     fn failed(&self, reason: String) -> Event {
-        self.event(Err(reason))
+        self.event(Vec::new(), Err(reason))
     }
 }
 

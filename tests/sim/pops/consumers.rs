@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::pop::PopResponse;
+use mqcontainer::protocol::headers::pop::{PopResponse, init_mode};
 use mqcontainer::protocol::ids::Millis;
 use mqcontainer::protocol::pop::{Handle, Receipts};
 use mqcontainer::protocol::record::{BodyCrc, records};
@@ -45,6 +45,8 @@ pub struct Delivery {
 pub enum Purpose {
     Send(usize),
     Pop(&'static str),
+    /// The first pop of a new group.
+    FirstPop,
     Ack(Delivery),
     Hide(Delivery, Millis),
     Nothing,
@@ -71,6 +73,8 @@ pub struct Consumers {
     in_hand: Vec<Delivery>,
     /// Offsets that were consumed in each queue of the ordered topic.
     consumed: BTreeMap<i32, BTreeSet<i64>>,
+    /// Groups that have popped once.
+    new_groups: usize,
     pub came_again: usize,
 }
 
@@ -90,6 +94,7 @@ impl Consumers {
             messages: Vec::new(),
             in_hand: Vec::new(),
             consumed,
+            new_groups: 0,
             came_again: 0,
         }
     }
@@ -125,6 +130,9 @@ impl Consumers {
             update.ext.set("commitOffset", i32::MAX);
             return (update, Purpose::Nothing);
         }
+        if !diligent && self.chance.percent(2) {
+            return self.first_pop();
+        }
         if self.in_hand.is_empty() || !diligent && self.chance.percent(25) {
             return self.pop();
         }
@@ -149,6 +157,19 @@ impl Consumers {
         pop.ext.set("invisibleTime", 200 + self.chance.below(1_500));
         pop.ext.set("pollTime", self.chance.below(200));
         (pop, Purpose::Pop(topic))
+    }
+
+    /// A new group pops as gRPC clients do. All messages are recent, so it must begin with the first one.
+    pub fn first_pop(&mut self) -> (Command, Purpose) {
+        self.new_groups += 1;
+        let (group, topic) = (format!("new{}", self.new_groups), self.any_topic());
+        let mut pop = command(request::POP_MESSAGE, &[("consumerGroup", &group), ("topic", &topic), ("queueId", &-1)]);
+        pop.ext.set("initMode", init_mode::MAX);
+        // An ordered pop needs no retry topic.
+        pop.ext.set("order", true);
+        pop.ext.set("maxMsgNums", 1);
+        pop.ext.set("invisibleTime", 1_000);
+        (pop, Purpose::FirstPop)
     }
 
     fn ack(&mut self, delivery: Delivery, now: Millis) -> (Command, Purpose) {
@@ -204,6 +225,12 @@ impl Consumers {
                     message.hidden_until = until;
                 }
                 self.in_hand.extend(self.chance.percent(70).then_some(delivery));
+            }
+            Purpose::FirstPop => {
+                let first = records(&answer.body.to_bytes(), BodyCrc::Check).next().unwrap().unwrap().queue_offset;
+                if first.0 > 0 {
+                    return Err(format!("a new group skips to offset {first}"));
+                }
             }
             Purpose::Pop(_) | Purpose::Nothing => {}
         }

@@ -59,8 +59,8 @@ fn run(seed: u64, mistake: Option<Mistake>) -> Result<Consumers, String> {
     consumers.answers_hold = answers_hold;
     let sends = (0..MESSAGES).map(|_| consumers.send()).map(|(command, purpose)| (broker.hear(command), purpose));
     let mut asked: BTreeMap<_, Purpose> = sends.collect();
-    // The messages themselves are on disk.
-    broker.pass(20_000);
+    // The messages themselves are on disk. After a minute the consume queues are too, so a restart finds them cold.
+    broker.pass(if seed % 2 == 0 { 20_000 } else { 70_000 });
     for step in 0..3 * FAULTY_STEPS {
         for (id, answer) in broker.replies.drain(..) {
             consumers.answered(asked.remove(&id).unwrap(), &answer, broker.now.wall)?;
@@ -68,7 +68,11 @@ fn run(seed: u64, mistake: Option<Mistake>) -> Result<Consumers, String> {
         let (command, purpose) = consumers.consume(broker.now.wall, step >= FAULTY_STEPS);
         asked.insert(broker.hear(command), purpose);
         match chance.below(100) {
-            0..2 if step < FAULTY_STEPS => broker.crash(crash, 1 + chance.below(300) as i64),
+            0..2 if step < FAULTY_STEPS => {
+                broker.crash(crash, 1 + chance.below(300) as i64);
+                let (command, purpose) = consumers.first_pop();
+                asked.insert(broker.hear(command), purpose);
+            }
             0..30 => {}
             30..60 => broker.turn(),
             _ => broker.pass(chance.below(40) as i64),
@@ -141,5 +145,19 @@ fn consumers_go_on_while_the_disk_refuses_sends() {
         assert_eq!(pop(&mut broker, "false"), ["T old"]);
         assert!(pop(&mut broker, "false").is_empty());
         broker.pass(600_000);
+    }
+}
+
+#[test]
+fn a_cold_page_cache_does_not_change_where_a_new_group_begins() {
+    for (lines, expected) in [("", 3), ("accessMessageInMemoryMaxRatio = 0", 1)] {
+        let mut broker = Broker::new(1, lines);
+        ["a", "b", "c"].iter().for_each(|body| drop(broker.send(body, &[])));
+        broker.pass(70_000);
+        broker.disk.drop_caches();
+        let whose = [("consumerGroup", "g"), ("topic", "T"), ("queueId", "-1"), ("initMode", "1")];
+        let fields = [&whose[..], &[("maxMsgNums", "9"), ("invisibleTime", "1000")]].concat();
+        let body = broker.ask(request::POP_MESSAGE, &fields).body.to_bytes();
+        assert_eq!(records(&body, BodyCrc::Check).count(), expected, "{lines}");
     }
 }
