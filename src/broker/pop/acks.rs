@@ -7,6 +7,7 @@ use std::sync::Arc;
 use smallvec::smallvec;
 
 use super::Context;
+use super::journal::Ending;
 use super::planning::is_saturated;
 use super::replay::{OWN_QUEUE, QUEUES_MAX};
 use super::tenure::Tenure;
@@ -68,9 +69,11 @@ impl Tenure {
     /// An ack that comes twice or too late is no error, as in Java.
     fn acknowledge(&mut self, named: &Stamp, offset: QueueOffset, cx: &mut Context<'_>) -> Result<(), Error> {
         match self.leases.find(&named.queue, offset) {
-            Some((.., lease)) if lease.since <= named.pop_time => {
-                self.note_ack(&named.queue, offset);
-                self.finish(&named.queue, offset, cx);
+            Some((_, known, lease)) if lease.since <= named.pop_time && !self.is_closed_in_order(known, lease) => {
+                if !self.defer_ack(&named.queue, offset, cx) {
+                    self.note_ack(&named.queue, offset);
+                    self.finish(&named.queue, offset, cx);
+                }
             }
             Some(_) => return Ok(()),
             None => check_message(&named.queue, offset, cx)?,
@@ -85,7 +88,7 @@ impl Tenure {
             tenure.leases.cursor(queue).map(|cursor| (cursor.is_blocked(), is_saturated(cursor, &cx.turn.config.pop)))
         };
         let before = obstacles(self);
-        self.release(queue, offset);
+        self.release_in_order(queue, offset);
         if before != Some((false, false)) && obstacles(self) != before {
             self.polls.wake_reader_of(&queue.pair);
         }
@@ -101,7 +104,7 @@ impl Tenure {
             && cx.turn.view.queue_range(topic_name::WHEEL_TIMER, QueueId(0)).max.0 > 0
             && cx.catalogue.groups.get(&named.queue.pair.group).is_some();
         if may_be {
-            self.journal.ended(named.clone(), offset, true);
+            self.journal.ended(named.clone(), offset, Ending { is_timed: true, is_counted: false });
         }
         may_be
     }
@@ -115,6 +118,7 @@ impl Tenure {
         let is_exact = ExactHandle::decode(&command.ext)?.exact_handle;
         let (before, lease, attempt) = match self.leases.find(&named.queue, offset) {
             Some((.., lease)) if named.pop_time < lease.since => return Err(over()),
+            Some((_, known, lease)) if self.is_closed_in_order(known, lease) => return Err(over()),
             Some((_, known, _)) if is_exact && known.stamp.visible_at() != named.visible_at() => return Err(over()),
             // A Proxy extends what its consumer may never have got, and an ordered queue would stand still.
             Some((_, known, lease)) => {

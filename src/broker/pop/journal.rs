@@ -32,8 +32,16 @@ const REWRITES_MAX: usize = 4_096;
 struct Ended {
     stamp: Stamp,
     offsets: SmallVec<[QueueOffset; 4]>,
-    /// The checkpoint, or its twin, may still be in a timer.
-    is_timed: bool,
+    ending: Ending,
+}
+
+/// What the end of a lease causes besides an ack record.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Ending {
+    /// The checkpoint, or its twin, may still be in a timer, so an ack follows it there.
+    pub is_timed: bool,
+    /// The metrics count an ack.
+    pub is_counted: bool,
 }
 
 #[derive(Debug, Default)]
@@ -60,12 +68,18 @@ impl Journal {
         self.resets.push(queue.clone());
     }
 
-    pub fn ended(&mut self, stamp: Stamp, offset: QueueOffset, is_timed: bool) {
-        let mut recent = self.ended.iter_mut().rev().take(MERGED_WITHIN);
-        match recent.find(|ended| ended.stamp == stamp && ended.is_timed == is_timed && ended.offsets.len() < BATCH_MAX)
+    pub fn ended(&mut self, stamp: Stamp, offset: QueueOffset, ending: Ending) {
+        // The acks of an ordered queue keep their order: a log that ends among them must leave no gap in a batch.
+        let is_candidate = |ended: &&mut Ended| match stamp.is_ordered {
+            true => ended.stamp.queue == stamp.queue,
+            false => ended.stamp == stamp && ended.ending == ending,
+        };
+        let candidate = self.ended.iter_mut().rev().take(MERGED_WITHIN).find(is_candidate);
+        match candidate
+            .filter(|ended| ended.stamp == stamp && ended.ending == ending && ended.offsets.len() < BATCH_MAX)
         {
             Some(ended) => ended.offsets.push(offset),
-            None => self.ended.push(Ended { stamp, offsets: smallvec![offset], is_timed }),
+            None => self.ended.push(Ended { stamp, offsets: smallvec![offset], ending }),
         }
     }
 
@@ -101,8 +115,8 @@ impl Tenure {
     /// Ends the lease of a message.
     pub fn release(&mut self, queue: &GroupQueue, offset: QueueOffset) {
         if let Some(stamp) = self.leases.release(queue, offset) {
-            let is_timed = records::is_long(&stamp);
-            self.journal.ended(stamp, offset, is_timed);
+            let ending = Ending { is_timed: records::is_long(&stamp), is_counted: true };
+            self.journal.ended(stamp, offset, ending);
             self.log.has_moved = true;
         }
     }
@@ -146,18 +160,20 @@ impl Tenure {
         let mut records: Vec<_> = self.journal.resets.iter().map(|queue| writer.reset(OWN_QUEUE, queue)).collect();
         for (checkpoint, is_new, next) in self.unwritten().into_iter().rev() {
             records.push(writer.checkpoint(checkpoint, next));
-            cx.stats.checkpointed(cx.turn.time.steady, &checkpoint.stamp.queue.pair);
+            if !checkpoint.is_ack_deferred {
+                cx.stats.checkpointed(cx.turn.time.steady, &checkpoint.stamp.queue.pair);
+            }
             if is_new && records::is_long(&checkpoint.stamp) {
                 records.extend(as_timer(cx.turn, writer.timed_checkpoint(checkpoint)));
             }
         }
-        for Ended { stamp, offsets, is_timed } in &self.journal.ended {
-            if *is_timed {
+        for Ended { stamp, offsets, ending } in &self.journal.ended {
+            if ending.is_timed {
                 records.extend(as_timer(cx.turn, writer.timed_ack(stamp, offsets)));
             }
             records.push(writer.ack(stamp, offsets));
             // Leases that end with their topic or group are no acks.
-            if self.leases.cursor(&stamp.queue).is_some() {
+            if ending.is_counted && self.leases.cursor(&stamp.queue).is_some() {
                 cx.stats.acknowledged(cx.turn.time.steady, &stamp.queue.pair, offsets.len() as u64);
             }
         }

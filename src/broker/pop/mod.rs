@@ -22,6 +22,7 @@ mod figures;
 mod granting;
 mod handover;
 mod journal;
+mod order;
 mod planning;
 mod polls;
 mod reading;

@@ -177,7 +177,14 @@ impl Tenure {
     fn supply_until(&self, pair: &TopicGroup, queue: &GroupQueue, end: QueueOffset) -> Option<Supply> {
         let (cursor, is_retry) = (self.leases.cursor(queue)?, queue.pair.topic != pair.topic);
         let visible = cursor.visible().take(BATCH_MAX).filter_map(|offset| self.leases.find(queue, offset));
-        let again: Vec<_> = visible.map(|(id, _, lease)| (id, lease)).collect();
+        // An acknowledged message comes again only with the earlier one that it waits for, and then no new one follows.
+        let mut has_deferred_ack = false;
+        let again: Vec<_> = visible
+            .filter(|(_, checkpoint, _)| !(checkpoint.is_ack_deferred && cursor.is_blocked()))
+            .inspect(|(_, checkpoint, _)| has_deferred_ack |= checkpoint.is_ack_deferred)
+            .map(|(id, _, lease)| (id, lease))
+            .collect();
+        let end = if has_deferred_ack { cursor.next } else { end };
         (cursor.next < end || !again.is_empty()).then(|| Supply {
             again,
             is_blocked: cursor.is_blocked(),

@@ -126,6 +126,9 @@ pub(crate) struct CheckpointExtras<'a> {
     /// Where each message was copied to before its file was deleted.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub copies: Vec<Option<i64>>,
+    /// The ordered message was acknowledged, but an earlier one was not yet.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub deferred: bool,
     /// Where the group goes on in the queue.
     pub next: i64,
     /// None of the messages lies before this place of the log.

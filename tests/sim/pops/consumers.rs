@@ -1,7 +1,8 @@
 //! Clients of two topics, one popped in order. They acknowledge, extend, give back and forget, always by the first handle, and judge by what they hear:
 //!
 //! Every message comes until somebody acknowledges it; none comes while it is hidden, or after an ack in time was answered; none overtakes another in
-//! the ordered topic.
+//! the ordered topic. There an ack takes effect only when all messages before it are acknowledged, and a batch has no
+//! gaps.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -62,6 +63,8 @@ struct Message {
     pop_time: Millis,
     handle: String,
     hidden_until: Millis,
+    /// An ack of its newest delivery was sent.
+    is_ack_sent: bool,
 }
 
 pub struct Consumers {
@@ -73,6 +76,8 @@ pub struct Consumers {
     in_hand: Vec<Delivery>,
     /// Offsets that were consumed in each queue of the ordered topic.
     consumed: BTreeMap<i32, BTreeSet<i64>>,
+    /// The messages that were delivered of each queue of the ordered topic, by offset.
+    in_order: BTreeMap<i32, BTreeMap<i64, usize>>,
     /// Groups that have popped once.
     new_groups: usize,
     pub came_again: usize,
@@ -94,6 +99,7 @@ impl Consumers {
             messages: Vec::new(),
             in_hand: Vec::new(),
             consumed,
+            in_order: BTreeMap::new(),
             new_groups: 0,
             came_again: 0,
         }
@@ -173,7 +179,9 @@ impl Consumers {
     }
 
     fn ack(&mut self, delivery: Delivery, now: Millis) -> (Command, Purpose) {
-        self.messages[delivery.number].is_consumed = true;
+        let message = &mut self.messages[delivery.number];
+        message.is_consumed = true;
+        message.is_ack_sent |= message.handle == delivery.handle;
         if delivery.topic == TOPICS[1] {
             let handle = Handle::parse(&delivery.handle).unwrap();
             self.consumed.entry(handle.queue.0).or_default().insert(handle.offset.0);
@@ -246,14 +254,18 @@ impl Consumers {
             let (consumed, beside) =
                 (self.consumed.entry(handle.queue.0).or_default(), receipts.offsets(handle.source, handle.queue));
             let is_open = |before| !consumed.contains(&before) && beside.iter().all(|offset| offset.0 != before);
-            if topic == TOPICS[1] && (0..handle.offset.0).any(is_open) {
+            let follows_gap = beside[0] < handle.offset && !beside.contains(&(handle.offset + -1));
+            if topic == TOPICS[1] && ((0..handle.offset.0).any(is_open) || follows_gap && self.answers_hold) {
                 return Err(format!("message {number} overtakes another: {handle}"));
             }
-            let message = &mut self.messages[number];
             // The answer of a leader that was held up.
-            if handle.pop_time < message.pop_time {
+            if handle.pop_time < self.messages[number].pop_time {
                 continue;
             }
+            if topic == TOPICS[1] {
+                self.popped_in_order(&handle, number, beside[0] == handle.offset);
+            }
+            let message = &mut self.messages[number];
             if self.answers_hold && (message.is_finished || handle.pop_time < message.hidden_until) {
                 let when = if message.is_finished { "after its ack" } else { "while it is hidden" };
                 return Err(format!(
@@ -262,13 +274,33 @@ impl Consumers {
                 ));
             }
             self.came_again += usize::from(message.pop_time.0 > 0);
-            (message.pop_time, message.handle) = (handle.pop_time, handle.to_string());
+            (message.pop_time, message.handle, message.is_ack_sent) = (handle.pop_time, handle.to_string(), false);
             // A master that has waited for its slaves in vain answers when the time is over, and has promised nothing.
             let until = handle.pop_time.plus(handle.invisible_time * CERTAIN_PERCENT / 100);
             message.hidden_until = if now < until { until } else { handle.pop_time };
             self.in_hand.push(Delivery { number, topic, handle: handle.to_string() });
         }
         Ok(())
+    }
+
+    /// An ordered message was delivered, which voids the acks of the messages behind it.
+    fn popped_in_order(&mut self, handle: &Handle<'_>, number: usize, begins_batch: bool) {
+        let queue = self.in_order.entry(handle.queue.0).or_default();
+        queue.insert(handle.offset.0, number);
+        // The answer of an earlier delivery may have been lost.
+        let is_done = |offset| queue.get(&offset).is_some_and(|earlier| self.messages[*earlier].is_finished);
+        let has_open_head = !(0..handle.offset.0).all(is_done);
+        let first_void = if has_open_head { handle.offset.0 } else { handle.offset.0 + 1 };
+        // A batch begins at the first message that the broker does not count as acknowledged.
+        for (_, earlier) in queue.range(..handle.offset.0).filter(|_| begins_batch) {
+            self.messages[*earlier].is_finished = true;
+        }
+        for (_, later) in queue.range(first_void..) {
+            let message = &mut self.messages[*later];
+            if message.is_ack_sent && message.pop_time < handle.pop_time {
+                (message.is_finished, message.hidden_until) = (false, message.pop_time);
+            }
+        }
     }
 }
 

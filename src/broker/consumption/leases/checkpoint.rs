@@ -93,6 +93,8 @@ pub struct Checkpoint {
     pub phase: Phase,
     /// Their coming again does not count as another attempt.
     pub is_suspended: bool,
+    /// Its ordered message was acknowledged, but an earlier one was not yet.
+    pub is_ack_deferred: bool,
     /// `attemptId` of the pop.
     pub attempt: Option<Arc<str>>,
     /// Of one that was read from the log: a Java broker's acks for it may be in timers until then.
@@ -111,9 +113,17 @@ impl Checkpoint {
             stamp,
             leases,
             is_suspended: false,
+            is_ack_deferred: false,
             attempt: None,
             acks_until: None,
         }
+    }
+
+    /// The same checkpoint after an ack that is deferred. It does not block its queue, and its message comes again if an
+    /// earlier one does.
+    #[must_use]
+    pub fn with_deferred_ack(self) -> Checkpoint {
+        Checkpoint { is_ack_deferred: true, phase: Phase::Visible, ..self }
     }
 
     /// The lease of a message.

@@ -51,8 +51,11 @@ pub fn read(content: &[u8], now: Now) -> Result<Vec<Vec<Checkpoint>>, json::Json
         let queue = GroupQueue { pair: TopicGroup::from_file(pair)?, id: QueueId(id.parse().ok()?) };
         let (first, distances) = info.offsets.split_first()?;
         let offsets = [0].iter().chain(distances).map(|distance| QueueOffset(first.saturating_add(*distance)));
-        let open = offsets.take(BATCH_MAX).enumerate().filter(|(index, _)| info.acked_bits >> index & 1 == 0);
-        Some(open.map(|(_, offset)| checkpoint(&queue, info, offset, now)).collect())
+        let batch = offsets.take(BATCH_MAX).enumerate().map(|(index, offset)| {
+            let checkpoint = checkpoint(&queue, info, offset, now);
+            if info.acked_bits >> index & 1 == 1 { checkpoint.with_deferred_ack() } else { checkpoint }
+        });
+        Some(batch.skip_while(|checkpoint| checkpoint.is_ack_deferred).collect())
     });
     Ok(read.collect())
 }
@@ -92,7 +95,8 @@ pub fn write(leases: &Leases, now: Millis) -> Vec<u8> {
             pop_time: first.since.0,
             ..OrderInfo::default()
         };
-        for (_, checkpoint, lease) in ordered.take_while(|(.., lease)| lease.since == first.since) {
+        for (_, checkpoint, lease) in ordered.take_while(|(.., lease)| lease.since == first.since).take(BATCH_MAX) {
+            info.acked_bits |= i64::from(checkpoint.is_ack_deferred) << info.offsets.len();
             info.offsets.push(if lease == first { first.offset.0 } else { lease.offset - first.offset });
             info.repeats.insert(lease.offset.to_string(), lease.repeats);
             info.visible_at.insert(lease.offset.to_string(), checkpoint.stamp.visible_at().0);

@@ -63,6 +63,7 @@ impl Writer<'_> {
         let extras = CheckpointExtras {
             attempt: checkpoint.attempt.as_deref().map(Cow::Borrowed),
             copies: unless_all(leases, None, |lease| lease.copy.map(|copy| copy.0)),
+            deferred: checkpoint.is_ack_deferred,
             next: next.0,
             physical: checkpoint.physical().0,
             repeats: unless_all(leases, 0, |lease| lease.repeats),
@@ -267,11 +268,12 @@ fn checkpoint_of(stamp: Stamp, body: ReviveBody<'_>, record: &RecordView<'_>, no
     // The acks of one whose timer was late are later still.
     let last_ack = visible_at.max(record.store_timestamp.min(now.wall).plus(ACK_DELAY_MILLIS));
     let acks_until = (!stamp.is_ordered).then_some(last_ack);
-    Checkpoint {
+    let checkpoint = Checkpoint {
         phase: Phase::Hidden(now.steady.plus(acks_until.unwrap_or(visible_at).since(now.wall).max(0))),
         is_suspended: body.suspended.unwrap_or(false),
         attempt: extras.attempt.as_deref().map(Arc::from),
         acks_until,
         ..Checkpoint::new(stamp, leases, now.steady)
-    }
+    };
+    if extras.deferred { checkpoint.with_deferred_ack() } else { checkpoint }
 }

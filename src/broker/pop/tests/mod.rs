@@ -116,6 +116,12 @@ fn committed(bench: &Bench) -> Option<i64> {
     bench.machine.core.consumption.offsets.get("t", "g", QueueId(0)).map(|offset| offset.0)
 }
 
+/// Checkpoints and acks that the metrics count for the group.
+fn counted(bench: &mut Bench) -> (u64, u64) {
+    let totals = bench.snapshot().outgoing.iter().find(|counts| &*counts.topic == "t").unwrap().totals;
+    (totals.checkpoints, totals.acks)
+}
+
 fn reset(bench: &mut Bench, offset: &str) {
     let fields = [("group", "g"), ("timestamp", "0"), ("isForce", "true"), ("queueId", "0"), ("offset", offset)];
     assert_eq!(answer(bench, request::INVOKE_BROKER_TO_RESET_OFFSET, &fields).code, 0);
