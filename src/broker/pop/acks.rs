@@ -7,9 +7,8 @@ use std::sync::Arc;
 use smallvec::smallvec;
 
 use super::Context;
-use super::journal::Ending;
 use super::planning::is_saturated;
-use super::replay::{OWN_QUEUE, QUEUES_MAX};
+use super::replay::OWN_QUEUE;
 use super::tenure::Tenure;
 use crate::broker::answers::ok;
 use crate::broker::consumption::leases::{Checkpoint, GroupQueue, Lease, Stamp};
@@ -21,13 +20,9 @@ use crate::protocol::headers::pop::{AckRequest, ChangeInvisibleRequest, ChangeIn
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
 use crate::protocol::json;
 use crate::protocol::pop::{BATCH_MAX, Handle, ORDERED_REVIVE_QUEUE};
-use crate::protocol::topic_name;
 
 /// Checkpoints that one batch may name.
 const BATCH_ACKS_MAX: usize = 4_096;
-
-/// For so long after its invisible time a checkpoint of Java's may still be on its way.
-const LATE_TIMER_MILLIS: i64 = 60_000;
 
 impl Tenure {
     pub fn ack(&mut self, command: &Command, cx: &mut Context<'_>) -> Result<Command, Error> {
@@ -93,20 +88,6 @@ impl Tenure {
             self.polls.wake_reader_of(&queue.pair);
         }
         self.moved(queue, cx);
-    }
-
-    /// The checkpoint of a handle that a Java broker gave out is in a timer until it is due, and its ack follows it there. Whether it may be
-    /// such a one.
-    fn end_in_timer(&mut self, named: &Stamp, offset: QueueOffset, cx: &Context<'_>) -> bool {
-        let may_be = named.pop_time < self.began
-            && (0..QUEUES_MAX).contains(&named.revive_queue.0)
-            && cx.turn.time.wall.since(named.visible_at()) < LATE_TIMER_MILLIS
-            && cx.turn.view.queue_range(topic_name::WHEEL_TIMER, QueueId(0)).max.0 > 0
-            && cx.catalogue.groups.get(&named.queue.pair.group).is_some();
-        if may_be {
-            self.journal.ended(named.clone(), offset, Ending { is_timed: true, is_counted: false });
-        }
-        may_be
     }
 
     pub fn change_invisible_time(&mut self, command: &Command, cx: &Context<'_>) -> Result<Command, Error> {

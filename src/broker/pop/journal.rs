@@ -6,11 +6,11 @@ use smallvec::{SmallVec, smallvec};
 
 use super::replay::OWN_QUEUE;
 use super::tenure::Tenure;
+use super::timed::as_timer;
 use super::{Context, What, Written};
 use crate::broker::action::{Action, AfterAppend, RequestId};
 use crate::broker::consumption::leases::records::{self, Writer};
 use crate::broker::consumption::leases::{Checkpoint, CheckpointId, GroupQueue, Stamp};
-use crate::broker::schedule::timer;
 use crate::broker::turn::Turn;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{PhysicalOffset, QueueOffset};
@@ -164,12 +164,12 @@ impl Tenure {
                 cx.stats.checkpointed(cx.turn.time.steady, &checkpoint.stamp.queue.pair);
             }
             if is_new && records::is_long(&checkpoint.stamp) {
-                records.extend(as_timer(cx.turn, writer.timed_checkpoint(checkpoint)));
+                records.extend(as_timer(cx.turn, &checkpoint.stamp, writer.timed_checkpoint(checkpoint)));
             }
         }
         for Ended { stamp, offsets, ending } in &self.journal.ended {
             if ending.is_timed {
-                records.extend(as_timer(cx.turn, writer.timed_ack(stamp, offsets)));
+                records.extend(as_timer(cx.turn, stamp, writer.timed_ack(stamp, offsets)));
             }
             records.push(writer.ack(stamp, offsets));
             // Leases that end with their topic or group are no acks.
@@ -209,9 +209,4 @@ impl Tenure {
     pub fn append(&self, messages: SmallVec<[NewMessage; 1]>, what: What) -> Action {
         Action::Append { messages: Append { messages }, then: AfterAppend::Pop(Written { tenure: self.number, what }) }
     }
-}
-
-/// None when timers are switched off, or do not reach so far.
-pub(super) fn as_timer(turn: &Turn, mut record: NewMessage) -> Option<NewMessage> {
-    timer::hold(turn, &mut record).ok().map(|_| record)
 }

@@ -32,6 +32,7 @@ mod revival;
 mod tenure;
 #[cfg(test)]
 mod tests;
+mod timed;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::tenure::{RETRY_MILLIS, Tenure};
+use super::timed::Fired;
 use super::{Context, Found, Scanned};
 use crate::broker::action::Action;
 use crate::broker::consumption::leases::records::Record;
@@ -96,6 +97,11 @@ impl ReviveLog {
         behind.max_by_key(|(_, reader)| reader.end - reader.next).map(|(queue, reader)| (*queue, reader.next))
     }
 
+    /// Whether it has records that the table does not know yet.
+    pub fn is_behind(&self) -> bool {
+        self.unread().is_some()
+    }
+
     pub fn next_deadline(&self) -> Option<Moment> {
         (!self.is_reading && self.awaited.is_none() && self.unread().is_some()).then_some(self.not_before)
     }
@@ -176,21 +182,30 @@ impl Tenure {
         }
         reader.next = reader.next.max(next);
         (self.log.is_reading, self.log.has_moved) = (false, true);
-        records.into_iter().for_each(|record| self.apply(record, cx));
+        records.into_iter().for_each(|(record, fired)| self.apply(record, fired, cx));
     }
 
-    fn apply(&mut self, record: Record, cx: &mut Context<'_>) {
+    fn apply(&mut self, record: Record, fired: Option<Fired>, cx: &mut Context<'_>) {
         match record {
             // The tenure has written them itself.
             Record::Reset(_) | Record::Checkpoint { next: Some(_), .. } if self.is_loaded && self.writes => {}
             Record::Reset(_) if self.is_loaded => {}
-            Record::Revival(ack) => self.apply(*ack, cx),
+            Record::Revival(ack) => self.apply(*ack, fired, cx),
             Record::Reset(queue) => self.leases.cursor_mut(&queue).next = QueueOffset(0),
-            Record::Checkpoint { checkpoint, next } => self.restore(*checkpoint, next, cx),
+            Record::Checkpoint { mut checkpoint, next } => {
+                if let Some(fired) = fired {
+                    self.drop_finished(&mut checkpoint, fired);
+                }
+                if fired.is_none() || !checkpoint.leases.is_empty() {
+                    self.restore(*checkpoint, next, cx);
+                }
+            }
             Record::Ack { queue, pop_time, offsets } => {
                 for offset in offsets {
                     if self.leases.find(&queue, offset).is_some_and(|(_, known, _)| known.stamp.pop_time == pop_time) {
                         self.leases.release(&queue, offset);
+                    } else if let Some(fired) = fired {
+                        self.keep_early_ack((queue.clone(), pop_time, offset), fired, cx.turn);
                     }
                 }
             }
@@ -223,7 +238,7 @@ impl Tenure {
 pub(super) struct Page {
     queue: QueueId,
     next: QueueOffset,
-    records: Vec<Record>,
+    records: Vec<(Record, Option<Fired>)>,
     /// Why some or all are missing.
     trouble: Option<String>,
 }
@@ -238,7 +253,7 @@ struct ReadPage {
 }
 
 impl ReadPage {
-    fn event(&self, next: QueueOffset, records: Vec<Record>, trouble: Option<String>) -> Event {
+    fn event(&self, next: QueueOffset, records: Vec<(Record, Option<Fired>)>, trouble: Option<String>) -> Event {
         let found = Found::Records(Page { queue: self.from.0, next, records, trouble });
         Event::Pop(Scanned { tenure: self.tenure, found })
     }
@@ -264,7 +279,7 @@ impl Scan for ReadPage {
                 }
                 _ => true,
             };
-            valid.extend(holds.then_some(record));
+            valid.extend(holds.then(|| (record, fired(&stored))));
         }
         Ok(self.event(run.next, valid, trouble))
     }
@@ -272,6 +287,15 @@ impl Scan for ReadPage {
     fn failed(&self, reason: String) -> Event {
         self.event(self.from.1, Vec::new(), Some(reason))
     }
+}
+
+/// `None` for a record that was appended to the revive topic directly.
+fn fired(record: &RecordView<'_>) -> Option<Fired> {
+    record.property(key::TIMER_OUT_MS).map(|_| Fired {
+        place: (record.queue_id, record.queue_offset),
+        stored: record.store_timestamp,
+        is_of_java: record.property(key::UNIQ_KEY).is_some(),
+    })
 }
 
 /// Whether the log has the copy that was appended together with this announcement.

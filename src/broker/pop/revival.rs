@@ -7,9 +7,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smallvec::{SmallVec, smallvec};
 
-use super::journal::as_timer;
 use super::reading::read_leased;
 use super::tenure::{RETRY_MILLIS, Tenure};
+use super::timed::as_timer;
 use super::{Context, Found, Progress, Scanned, What};
 use crate::broker::action::Action;
 use crate::broker::consumption::leases::{
@@ -53,7 +53,7 @@ pub(super) struct Revival {
     not_before: Moment,
     originals: Vec<Original>,
     /// The table has all acks whose timers were due by then.
-    acks_known: Millis,
+    pub acks_known: Millis,
     /// And those due by this time, once the revive topic is read up to these ends.
     barrier: Option<(Millis, Vec<RevivePlace>)>,
     /// Checkpoints with messages that retention wants, and when they are looked for next.
@@ -100,7 +100,7 @@ impl Tenure {
     }
 
     /// Whether the table has all acks whose timers were due by then.
-    fn knows_acks(&mut self, until: Millis, progress: Progress) -> bool {
+    pub fn knows_acks(&mut self, until: Millis, progress: Progress) -> bool {
         let Revival { acks_known, barrier, .. } = &mut self.revival;
         if barrier.is_none() && *acks_known < until && until <= progress.timers_fired {
             *barrier = Some((progress.timers_fired, self.log.ends()));
@@ -196,7 +196,7 @@ impl Tenure {
         let mut records: SmallVec<_> =
             smallvec![writer.revival(stamp, lease.offset), copy, writer.ack(stamp, &[lease.offset])];
         if records::is_long(stamp) {
-            records.extend(as_timer(cx.turn, writer.timed_ack(stamp, &[lease.offset])));
+            records.extend(as_timer(cx.turn, stamp, writer.timed_ack(stamp, &[lease.offset])));
         }
         cx.actions.push(self.append(records, What::Retry { id, lease, topic }));
     }

@@ -7,6 +7,7 @@ use super::polls::Polls;
 use super::reading::Harvest;
 use super::replay::ReviveLog;
 use super::revival::Revival;
+use super::timed::Timed;
 use super::{Context, Found, Notice, Progress};
 use crate::broker::consumption::leases::commits::{self, Commits};
 use crate::broker::consumption::leases::{Leases, Stamp};
@@ -44,6 +45,7 @@ pub(super) struct Tenure {
     pub journal: Journal,
     pub commits: Commits,
     pub revival: Revival,
+    pub timed: Timed,
     harvests: Vec<Harvest>,
     next_round: Moment,
 }
@@ -66,6 +68,7 @@ impl Tenure {
             journal: Journal::default(),
             commits: Commits::default(),
             revival: Revival::default(),
+            timed: Timed::default(),
             harvests: Vec::new(),
             next_round: cx.turn.time.steady,
         }
@@ -96,7 +99,7 @@ impl Tenure {
         }
         self.expire(progress, cx);
         self.serve_polls(cx);
-        self.begin_round(cx);
+        self.begin_round(progress, cx);
         self.write_journal(cx);
         // Behind the journal: a checkpoint that was written after the ack of its revival would live again.
         self.revive(cx);
@@ -128,17 +131,20 @@ impl Tenure {
     }
 
     fn wants_round(&self) -> bool {
-        self.commits.has_news() || self.log.has_moved
+        self.commits.has_news() || self.log.has_moved || self.timed.has_early_acks()
     }
 
-    fn begin_round(&mut self, cx: &Context<'_>) {
+    fn begin_round(&mut self, progress: Progress, cx: &Context<'_>) {
         let is_time = cx.turn.time.steady >= self.next_round;
         if is_time {
             self.next_round = cx.turn.time.steady.plus(ROUND_MILLIS);
         }
         if self.wants_round() && (self.is_stopping || is_time && !self.commits.is_under_way()) {
             self.rewrite_old_checkpoints();
-            self.commits.begin(&self.leases, self.log.floors(&self.leases));
+            self.forget_early_acks(progress);
+            let mut floors = self.log.floors(&self.leases);
+            self.timed.hold_back(&mut floors);
+            self.commits.begin(&self.leases, floors);
         }
     }
 

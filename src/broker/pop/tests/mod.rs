@@ -6,6 +6,7 @@ mod polling;
 mod recovery;
 mod retry_names;
 mod roles;
+mod timed;
 mod unordered;
 
 use crate::broker::action::RequestId;
