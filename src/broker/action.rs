@@ -40,6 +40,13 @@ pub enum Action {
         /// The answer; opaque and flags are the reply slot's to set.
         response: Command,
     },
+    /// Count the body of a response that waits for the log among the outbound bytes, until its request is answered.
+    ChargeResponse {
+        /// Who waits.
+        to: RequestId,
+        /// The size of the body.
+        bytes: usize,
+    },
     /// Append messages; all appends of a batch become one write. Comes back through `Core::appended`.
     Append {
         /// The messages, one or a client's batch.

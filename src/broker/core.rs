@@ -208,8 +208,7 @@ impl Core {
         match event {
             Event::Request { id, client, command } => self.request(now, id, &client, command, actions),
             Event::Closed(connection) => self.connection_closed(connection, actions),
-            Event::Congested(connection) => self.pops.set_congested(connection, true),
-            Event::Relieved(connection) => self.pops.set_congested(connection, false),
+            Event::Relieved(connection) => self.pops.relieved(connection),
             Event::Pulled(pulled) => self.pulled(&pulled),
             Event::Pop(scanned) => pop::scanned(self, scanned, actions),
             Event::NothingPulled { pull, read } => nothing_pulled(

@@ -33,9 +33,7 @@ pub enum Event {
     },
     /// A connection has ended.
     Closed(ConnectionId),
-    /// A peer has more answers waiting than it takes.
-    Congested(ConnectionId),
-    /// It has taken most of them, or has gone.
+    /// A peer for which a scan was postponed has room again, or has gone.
     Relieved(ConnectionId),
     /// A reader answered a pull with messages.
     Pulled(Pulled),
@@ -178,4 +176,16 @@ pub struct DelayedUnit {
     pub record: Option<Bytes>,
     /// It has not expired, and is not there: another copy of the log may have it.
     pub is_damaged: bool,
+}
+
+impl Event {
+    /// The bytes of messages that a scan has read for a connection.
+    #[must_use]
+    pub fn bytes_for(&self, connection: ConnectionId) -> usize {
+        match self {
+            Event::Pop(scanned) => scanned.bytes_for(connection),
+            Event::LiteRead(found) => found.bytes(),
+            _ => 0,
+        }
+    }
 }

@@ -13,7 +13,7 @@ use crate::protocol::command::Command;
 use crate::protocol::filter::TagFilter;
 use crate::protocol::ids::{Millis, QueueOffset};
 use crate::protocol::topic_name;
-use crate::remoting::{Connection, ReplySlot};
+use crate::remoting::{Connection, ReadPermit, ReplySlot};
 use crate::store::{Batch, GetStatus, Patience, ReadError, ReadRequest, View};
 
 use super::action::{AfterRecord, OffsetSearch};
@@ -167,18 +167,53 @@ impl Readers {
     pub(super) fn scan(&self, scan: Arc<dyn Scan>) {
         let readers = self.clone();
         self.spawn(async move {
-            let wanted = Arc::clone(&scan);
-            let event = readers.read(move |view, patience| wanted.read(view, patience)).await;
-            readers.report(Inbound::Event(event.unwrap_or_else(|error| scan.failed(error.to_string())))).await;
+            let event = readers.run_scan(scan).await;
+            readers.report(Inbound::Event(event)).await;
         });
+    }
+
+    /// Reads messages for responses when their connections have room. A connection may bring its permit along.
+    pub(super) fn scan_for(&self, scan: Arc<dyn Scan>, recipients: Vec<(Connection, Option<ReadPermit>)>) {
+        let readers = self.clone();
+        self.spawn(async move {
+            let (mut permits, mut congested) = (Vec::with_capacity(recipients.len()), Vec::new());
+            for (connection, permit) in recipients {
+                match permit.filter(ReadPermit::is_still_covered).or_else(|| connection.try_permit()) {
+                    Some(permit) => permits.push(permit),
+                    None => congested.push(connection),
+                }
+            }
+            if !congested.is_empty()
+                && let Some(event) = scan.postponed(congested.iter().map(Connection::id).collect())
+            {
+                drop(permits);
+                return readers.report(Inbound::Postponed { event, congested }).await;
+            }
+            for connection in congested {
+                permits.extend(connection.permit().await);
+            }
+            let event = readers.run_scan(scan).await;
+            let charge = |permit: ReadPermit| {
+                let bytes = event.bytes_for(permit.connection());
+                permit.into_charge(bytes)
+            };
+            let charges = permits.into_iter().map(charge).collect();
+            readers.report(Inbound::Charged { event, charges }).await;
+        });
+    }
+
+    async fn run_scan(&self, scan: Arc<dyn Scan>) -> Event {
+        let wanted = Arc::clone(&scan);
+        let event = self.read(move |view, patience| wanted.read(view, patience)).await;
+        event.unwrap_or_else(|error| scan.failed(error.to_string()))
     }
 
     /// Says when more may be read for a peer.
     pub(super) fn await_relief(&self, connection: Connection) {
         let results = self.results.clone();
         self.spawn(async move {
-            connection.relieved().await;
-            let _ended = results.send(Inbound::Event(Event::Relieved(connection.id()))).await;
+            let permit = connection.permit().await;
+            let _ended = results.send(Inbound::Relieved { connection: connection.id(), permit }).await;
         });
     }
 

@@ -6,6 +6,7 @@
 
 use std::fmt::Debug;
 
+use crate::remoting::ConnectionId;
 use crate::store::{Patience, ReadError, View};
 
 use super::event::Event;
@@ -20,6 +21,18 @@ pub trait Scan: Debug + Send + Sync {
 
     /// What the core hears when the read has failed.
     fn failed(&self, reason: String) -> Event;
+
+    /// The connections whose responses will carry what is read, each named once. The read begins only when all of them
+    /// have room; [`Event::bytes_for`] says how much of it they got.
+    fn recipients(&self) -> Vec<ConnectionId> {
+        Vec::new()
+    }
+
+    /// What the core hears instead of a read when these recipients have no room. [`Event::Relieved`] follows for each.
+    /// With `None` the read waits for them.
+    fn postponed(&self, _congested: Vec<ConnectionId>) -> Option<Event> {
+        None
+    }
 
     /// Reads on the caller's thread, however long it takes. Like a reader, it tries the page cache first.
     fn run(&self, view: &View) -> Event {

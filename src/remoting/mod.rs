@@ -45,6 +45,7 @@ mod transport;
 mod weight;
 
 pub use client::Client;
+pub(crate) use connection::{Charge, ReadPermit};
 pub use connection::{Connection, ConnectionId};
 pub use counters::{CloseReason, Counters};
 pub use greeting::{Greeter, handshake};

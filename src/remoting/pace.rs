@@ -18,6 +18,8 @@ pub(super) struct Pace {
     under_way: usize,
     /// Taken from the budget for their answers.
     reserved: usize,
+    /// Taken from the budget for responses that were read and are not in the outbox yet.
+    charged: usize,
     /// What the next one probably brings: as much as the last one did.
     expected: usize,
     /// In the order in which they came.
@@ -45,14 +47,14 @@ pub(super) enum May {
 
 impl Default for Pace {
     fn default() -> Self {
-        Pace { under_way: 0, reserved: 0, expected: BYTES_MIN, waiting: VecDeque::new() }
+        Pace { under_way: 0, reserved: 0, charged: 0, expected: BYTES_MIN, waiting: VecDeque::new() }
     }
 }
 
 impl Pace {
     /// Decides for a peer for which `queued` bytes wait to be written.
     pub(super) fn may_read(&self, queued: usize, room: Room<'_>) -> May {
-        let (holds, left) = (queued + self.reserved, room.shared.left());
+        let (holds, left) = (queued + self.reserved + self.charged, room.shared.left());
         if holds >= room.own {
             May::WaitForPeer
         } else if left == 0 || holds > left {
@@ -106,6 +108,20 @@ impl Pace {
         if let Some(bytes) = brought {
             self.expected = bytes.max(BYTES_MIN);
         }
+    }
+
+    pub(super) fn reserved(&self) -> usize {
+        self.reserved
+    }
+
+    pub(super) fn charge(&mut self, bytes: usize, shared: &Budget) {
+        self.charged += bytes;
+        shared.take(bytes);
+    }
+
+    pub(super) fn refund(&mut self, bytes: usize, shared: &Budget) {
+        self.charged -= bytes;
+        shared.give_back(bytes);
     }
 
     pub(super) fn somebody_waits(&self) -> bool {

@@ -139,7 +139,7 @@ impl ReplySlot {
         if std::mem::take(&mut self.paced)
             && let Some(Target::Connection(connection)) = &self.target
         {
-            connection.read_nothing();
+            connection.end_read(None);
         }
     }
 

@@ -12,7 +12,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 
 use crate::metrics::until_shown;
-use crate::support::{DEADLINE, Outcome, Peer, Running, broker_table, create_topic_command, free_port, until};
+use crate::support::{
+    DEADLINE, Outcome, PATIENT, Peer, Running, broker_table, create_topic_command, free_port, send_command, until,
+};
 
 /// A consumer that reads only when it is told to.
 struct Consumer(TcpStream, BytesMut);
@@ -28,13 +30,21 @@ impl Consumer {
         Ok(self.0.write_all(&frame::encode_to_bytes(command).repeat(times)).await?)
     }
 
+    async fn next(&mut self) -> Outcome<Command> {
+        loop {
+            match frame::decode(&mut self.1)? {
+                Some(answer) => return Ok(answer),
+                None => assert!(tokio::time::timeout(DEADLINE, self.0.read_buf(&mut self.1)).await?? > 0),
+            }
+        }
+    }
+
     /// The next success. No poll may have run out of time before it.
     async fn success(&mut self) -> Outcome<Command> {
         loop {
-            match frame::decode(&mut self.1)? {
-                Some(answer) if answer.code == response::SUCCESS => return Ok(answer),
-                Some(answer) => assert_eq!(answer.code, response::POLLING_FULL, "{:?}", answer.remark),
-                None => assert!(tokio::time::timeout(DEADLINE, self.0.read_buf(&mut self.1)).await?? > 0),
+            match self.next().await? {
+                answer if answer.code == response::SUCCESS => return Ok(answer),
+                answer => assert_eq!(answer.code, response::POLLING_FULL, "{:?}", answer.remark),
             }
         }
     }
@@ -141,6 +151,60 @@ async fn what_comes_again_is_counted() -> Outcome<()> {
     ] {
         until_shown(&running, name, labels, &[value]).await;
     }
+    running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_message_is_read_for_a_pop_while_outbound_bytes_is_used_up() -> Outcome<()> {
+    let (port, peer) = (free_port(), Peer::new());
+    let keys = "maxMessageSize = 12000000\n[container.limits]\noutbound_bytes = \"16MiB\"\n";
+    let running = Running::start(&format!("{}{PATIENT}{keys}", broker_table("a", port))).await?;
+    let broker = format!("127.0.0.1:{port}");
+    for (topic, kind) in [("large", "NORMAL"), ("T", "NORMAL"), ("chat", "LITE")] {
+        peer.call(&broker, create_topic_command(topic, kind, 1)).await?;
+    }
+    // More than the kernel takes of a response.
+    peer.send(&broker, "large", &"x".repeat(10 << 20)).await?;
+    peer.send(&broker, "T", "m").await?;
+    peer.call(&broker, send_command("chat", Some("__LITE_TOPIC\u{1}room"), "m".into())).await?;
+    let group = r#"{"groupName":"lite","attributes":{"+lite.bind.topic":"chat"}}"#;
+    let subscription = r#"{"subscriptionSet":[
+        {"action":"PARTIAL_ADD","clientId":"c","group":"lite","topic":"chat","liteTopicSet":["room"]}]}"#;
+    for (code, body) in
+        [(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, group), (request::LITE_SUBSCRIPTION_CTL, subscription)]
+    {
+        peer.call(&broker, Command { code, body: body.as_bytes().to_vec().into(), ..Command::default() }).await?;
+    }
+    peer.pull_all(&broker, "T", 1).await?;
+
+    let mut stalled = Vec::new();
+    for group in ["first", "second"] {
+        let mut consumer = Consumer::connect(&broker).await?;
+        consumer.ask(&pop("large", group), 1).await?;
+        consumer.0.peek(&mut [0]).await?;
+        stalled.push(consumer);
+    }
+    let mut lite_pop = Command { code: request::POP_LITE_MESSAGE, ..pop("chat", "lite") };
+    lite_pop.ext.set("clientId", "c");
+    lite_pop.ext.set("maxMsgNum", 1);
+    let mut consumer = Consumer::connect(&broker).await?;
+    consumer.ask(&lite_pop, 1).await?;
+    // A notification carries no message, and is served after the polls of its group that came before it.
+    for code in [request::POP_MESSAGE, request::PEEK_MESSAGE, request::NOTIFICATION] {
+        consumer.ask(&Command { code, ..pop("T", "g") }, 1).await?;
+    }
+    assert_eq!(consumer.success().await?.ext.get("hasMsg"), Some("true"));
+    drop(stalled);
+    // The peek may have given up by now.
+    for _ in ["lite pop", "pop"] {
+        while consumer.next().await?.body.is_empty() {}
+    }
+    until_shown(&running, "rocketmq_pop_checkpoint_buffer_size", "", &[3.0]).await;
+    let is_released = |(_, page): (u16, String)| {
+        page.lines().any(|line| line.starts_with("mqcontainer_outbound_bytes") && line.ends_with(" 0"))
+    };
+    until("no bytes are held", || async { running.page("/metrics").await.is_ok_and(is_released) }).await;
     running.stop().await;
     Ok(())
 }

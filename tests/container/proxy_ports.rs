@@ -179,13 +179,21 @@ async fn a_consumer_that_asks_for_much_at_once_keeps_its_connection() -> Outcome
     proxy.peer.send(&proxy.remoting, "narrow", &"x".repeat(2 << 20)).await?;
     proxy.peer.pull_all(&proxy.brokers[1], "narrow", 1).await?;
     let pulls = vec![pull_command("narrow", QueueOffset(0)); 80];
-    let mut socket = TcpStream::connect(&proxy.remoting).await?;
-    socket.write_all(&frame::encode_to_bytes(&pulls[0]).repeat(pulls.len())).await?;
-    // It reads nothing while another one reads as much.
-    exchange(&mut connect(&proxy.remoting, None).await?, &pulls).await?;
-    for _ in pulls {
-        let mut answer = vec![0; socket.read_u32().await? as usize];
-        assert!(socket.read_exact(&mut answer).await? > 2 << 20);
+    let pop = |group: usize| {
+        let group = group.to_string();
+        let whose = [("consumerGroup", &*group), ("topic", "narrow"), ("queueId", "0"), ("bname", "b")];
+        let limits = [("maxMsgNums", "1"), ("invisibleTime", "100000"), ("pollTime", "100000")];
+        command(request::POP_MESSAGE, &[&whose[..], &limits].concat(), "")
+    };
+    for requests in [pulls.clone(), (0..pulls.len()).map(pop).collect()] {
+        let mut socket = TcpStream::connect(&proxy.remoting).await?;
+        socket.write_all(&requests.iter().map(frame::encode_to_bytes).collect::<Vec<_>>().concat()).await?;
+        // It reads nothing while another one reads as much.
+        exchange(&mut connect(&proxy.remoting, None).await?, &pulls).await?;
+        for _ in requests {
+            let mut answer = vec![0; socket.read_u32().await? as usize];
+            assert!(socket.read_exact(&mut answer).await? > 2 << 20);
+        }
     }
     Ok(())
 }

@@ -8,7 +8,7 @@ use crate::broker::core::Core;
 use crate::broker::event::Event;
 use crate::broker::machine::{Before, Host, Writing};
 use crate::protocol::command::Command;
-use crate::remoting::{Connection, ConnectionId, Unbuilt};
+use crate::remoting::{ConnectionId, Unbuilt};
 
 impl Host for Shell {
     fn write<T>(&mut self, writing: Writing, work: impl FnOnce() -> T) -> (T, Duration) {
@@ -55,6 +55,7 @@ impl Host for Shell {
     fn act(&mut self, core: &Core, action: Action) {
         match action {
             Action::Reply { to, response } => self.reply(to, response),
+            Action::ChargeResponse { to, bytes } => self.charge_response(to, bytes),
             Action::Pull { pull } => {
                 if let Some(slot) = self.slots.remove(&pull.to) {
                     self.pull(pull, slot);
@@ -68,7 +69,7 @@ impl Host for Shell {
             Action::Assign { to, share } => self.assign(to, share),
             Action::ReadRecord { at, then } => self.parts.readers.record(at, then),
             Action::ReadDelayed { level, from } => self.parts.readers.delayed(level, from),
-            Action::Scan(scan) => self.parts.readers.scan(scan),
+            Action::Scan(scan) => self.scan(scan),
             Action::FindOffsets { search } => self.parts.readers.find_offsets(search),
             Action::Push { to, command } => self.push(to, command),
             Action::Call { to, command, then } => self.call(to, command, then),
@@ -117,16 +118,8 @@ impl Shell {
         let slot = self.slots.remove(&to);
         debug_assert!(slot.is_some(), "a request is answered once");
         let Some(slot) = slot else { return };
-        let connection = slot.connection().filter(|_| !response.body.is_empty()).cloned();
         self.answer(slot, response);
-        // Pops are read for a whole group, so they cannot wait for their peer as pulls do.
-        if let Some(connection) = connection.filter(Connection::is_congested) {
-            self.quiet.tell(Event::Congested(connection.id()));
-            if !self.congested.contains(&connection.id()) {
-                self.congested.push(connection.id());
-                self.parts.readers.await_relief(connection);
-            }
-        }
+        self.backpressure.answered(to);
     }
 
     fn push(&self, to: ConnectionId, command: Command) {

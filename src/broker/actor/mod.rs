@@ -11,6 +11,7 @@
 //! Must not decide: what a request means is the core's business, what a disk does the store's, what comes first the machine's.
 
 mod assignment;
+mod backpressure;
 mod calls;
 mod connections;
 mod controlled;
@@ -38,12 +39,13 @@ use crate::env::mailbox::{Receiver, Sender, oneshot};
 use crate::env::{Device, Env, Job, Share};
 use crate::protocol::ids::{Moment, Now};
 use crate::protocol::raft::Envelope;
-use crate::remoting::{Client, Connection, ConnectionId, ReplySlot};
+use crate::remoting::{Charge, Client, Connection, ConnectionId, ReadPermit, ReplySlot};
 use crate::replication::Incoming;
 use crate::replication::following::Leader;
 use crate::replication::sender::LogState;
 use crate::store::{JobDone, Read};
 
+use self::backpressure::Backpressure;
 use self::crowd::Crowd;
 use self::late::Standstills;
 pub(super) use self::late::is_send;
@@ -82,6 +84,12 @@ const DAY_KNOWN_MILLIS: i64 = 1_000;
 pub(super) enum Inbound {
     /// Something for the core.
     Event(Event),
+    /// A scan has read messages for responses, and their connections are charged for them.
+    Charged { event: Event, charges: Vec<Charge> },
+    /// Such a scan has read nothing, because these connections have no room.
+    Postponed { event: Event, congested: Vec<Connection> },
+    /// One of them has room again, or has closed.
+    Relieved { connection: ConnectionId, permit: Option<ReadPermit> },
     /// A pull that found nothing; its reply slot comes back with it.
     NothingPulled { pull: Box<Pull>, read: Read, slot: ReplySlot },
     /// A job of the store has ended.
@@ -158,8 +166,7 @@ struct Shell {
     parts: Parts,
     slots: HashMap<RequestId, ReplySlot>,
     connections: HashMap<ConnectionId, Connection>,
-    /// Those of which a reader will say when they are relieved.
-    congested: Vec<ConnectionId>,
+    backpressure: Backpressure,
     next_request: u64,
     crowd: Crowd,
     standstills: Standstills,
@@ -206,7 +213,7 @@ impl Actor {
             parts,
             slots: HashMap::new(),
             connections: HashMap::new(),
-            congested: Vec::new(),
+            backpressure: Backpressure::default(),
             next_request: 0,
             crowd: Crowd::default(),
             standstills: Standstills::default(),
@@ -333,6 +340,7 @@ impl Actor {
         if let Some(done) = self.shell.awaits_tables.take_if(|_| !self.machine.core.is_saving_tables()) {
             let _gone = done.send(());
         }
+        self.shell.backpressure.end_turn();
         self.shell.quiet.end();
     }
 
@@ -413,10 +421,19 @@ impl Shell {
         match inbound {
             Inbound::Event(event) => {
                 self.under_way -= usize::from(ends_write(&event));
-                if let Event::Relieved(connection) = &event {
-                    self.congested.retain(|congested| congested != connection);
-                }
                 Some(Input::Event(event))
+            }
+            Inbound::Charged { event, charges } => {
+                self.backpressure.keep_for_turn(charges);
+                Some(Input::Event(event))
+            }
+            Inbound::Postponed { event, congested } => {
+                self.await_relief(congested);
+                Some(Input::Event(event))
+            }
+            Inbound::Relieved { connection, permit } => {
+                self.backpressure.relieved(connection, permit);
+                Some(Input::Event(Event::Relieved(connection)))
             }
             // Nobody waits for a message any more.
             Inbound::NothingPulled { pull, slot, .. } if !self.connections.contains_key(&pull.connection) => {

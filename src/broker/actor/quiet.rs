@@ -72,11 +72,6 @@ impl Quiet {
         self.answers.drain(..).for_each(Unsent::send);
     }
 
-    /// The machine is to hear it before the turn is over.
-    pub(super) fn tell(&mut self, event: Event) {
-        self.news.push_back(event);
-    }
-
     /// What the machine is to hear before the turn is over.
     pub(super) fn news(&mut self) -> Option<Event> {
         self.news.pop_front()

@@ -81,6 +81,14 @@ struct Parts<'a> {
 #[derive(Debug)]
 pub struct Found(What);
 
+impl Found {
+    /// The bytes of messages that were read for a poll.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        if let What::Popped(popped) = &self.0 { popped.bytes() } else { 0 }
+    }
+}
+
 #[derive(Debug)]
 enum What {
     Popped(popping::Popped),

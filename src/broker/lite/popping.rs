@@ -110,7 +110,18 @@ struct Grant {
 #[derive(Debug)]
 pub(super) struct Popped(Box<Grant>, Result<Vec<Run>, String>);
 
+impl Popped {
+    pub(super) fn bytes(&self) -> usize {
+        let entries = self.1.iter().flatten().flat_map(|run| &run.entries);
+        entries.flat_map(|entry| &entry.record).map(bytes::Bytes::len).sum()
+    }
+}
+
 impl Scan for Grant {
+    fn recipients(&self) -> Vec<ConnectionId> {
+        vec![self.poll.connection]
+    }
+
     fn read(&self, view: &View, patience: Patience) -> Result<Event, ReadError> {
         let (mut runs, mut bytes) = (Vec::new(), ANSWER_BYTES_MAX);
         for (pair, from, count) in &self.queues {
@@ -218,7 +229,8 @@ impl Lite {
             self.change_lease(parts, pair, Some(poll.to), |lease| {
                 lease.end = lease.end.min(run.next);
                 lease.held.retain_mut(|held| {
-                    held.popped = now.wall;
+                    // The read may have waited for room at the connection.
+                    (held.popped, held.visible) = (now.wall, now.steady.plus(poll.invisible_millis));
                     let entry = run.entries.iter().find(|entry| entry.offset == held.offset);
                     let Some(record) = entry.and_then(|entry| entry.record.as_ref()) else { return false };
                     body.extend_from_slice(record);

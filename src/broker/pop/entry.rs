@@ -142,7 +142,12 @@ pub(super) fn answer_when(
     actions: &mut Vec<Action>,
 ) {
     let after = if reached(core, goal) >= end { After::Nothing } else { After::Noted { goal, end } };
-    answers.into_iter().for_each(|(to, response)| core.answer(to, Answer { response, after }, actions));
+    for (to, response) in answers {
+        if matches!(after, After::Noted { .. }) && !response.body.is_empty() {
+            actions.push(Action::ChargeResponse { to, bytes: response.body.len() });
+        }
+        core.answer(to, Answer { response, after }, actions);
+    }
 }
 
 /// What a producer waits for. But consumers go on while slaves are away or far behind.
@@ -201,12 +206,10 @@ impl Pops {
         }
     }
 
-    /// While a peer does not take its answers, its pops leave the messages to others.
-    pub fn set_congested(&mut self, connection: ConnectionId, is_congested: bool) {
+    /// A congested peer has room again, so its polls are served again.
+    pub fn relieved(&mut self, connection: ConnectionId) {
         let Some(Tenure { congested, polls, .. }) = self.tenure.as_deref_mut() else { return };
-        if is_congested {
-            congested.entry(connection).or_default();
-        } else if let Some(passed_over) = congested.remove(&connection) {
+        if let Some(passed_over) = congested.remove(&connection) {
             passed_over.iter().for_each(|pair| polls.wake(pair));
         }
     }

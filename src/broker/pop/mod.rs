@@ -47,6 +47,7 @@ use super::stats::Stats;
 use super::turn::Turn;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Millis, Moment, PhysicalOffset, QueueId};
+use crate::remoting::ConnectionId;
 
 pub(super) use entry::{appended, needed_from, request, scanned, upkeep};
 pub use figures::PopFigures;
@@ -171,10 +172,20 @@ pub struct Scanned {
     found: Found,
 }
 
+impl Scanned {
+    /// The bytes of messages that were read for the polls of a connection.
+    #[must_use]
+    pub fn bytes_for(&self, connection: ConnectionId) -> usize {
+        if let Found::Messages(harvest) = &self.found { harvest.bytes_for(connection) } else { 0 }
+    }
+}
+
 #[derive(Debug)]
 enum Found {
     Records(replay::Page),
     Messages(reading::Harvest),
+    /// Nothing was read for this group, because these peers have no room.
+    Congested(TopicGroup, Vec<ConnectionId>),
     Originals(Result<Vec<revival::Original>, String>),
 }
 

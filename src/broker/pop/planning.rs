@@ -27,6 +27,9 @@ const ROUTES_MAX: usize = 32;
 /// Nothing is read while answers with so many bytes wait for the log.
 const WAITING_BYTES_MAX: usize = 32 << 20;
 
+/// A poll that has waited for room so long after its time gets no messages: its client has probably given up.
+const CONGESTED_OVERTIME_MILLIS: i64 = 2_000;
+
 /// A group gets no new messages of a queue while more than these are in flight.
 const IN_FLIGHT_MAX: usize = 100_000;
 
@@ -84,6 +87,9 @@ impl Tenure {
     fn plan_repetition(&mut self, read: &mut ReadMessages) -> bool {
         let Some(subscription) = self.polls.get_mut(&read.pair) else { return false };
         for Waiting { poll, may_repeat, .. } in subscription.waiting.iter_mut().filter(|waiting| waiting.may_repeat) {
+            if poll.recipient().is_some_and(|connection| self.congested.contains_key(&connection)) {
+                continue;
+            }
             for (id, checkpoint) in poll.attempt.iter().flat_map(|attempt| self.leases.of_attempt(attempt)) {
                 let queue = &checkpoint.stamp.queue;
                 let is_retry = queue.pair.topic != read.pair.topic;
@@ -198,20 +204,24 @@ impl Tenure {
         let shared = read.supplies.len();
         let mut left: usize = read.supplies.iter().map(Supply::len).sum();
         let mut over = Vec::new();
-        for Waiting { poll, passed, .. } in &subscription.waiting {
+        for Waiting { poll, passed, was_congested, .. } in &mut subscription.waiting {
             let is_overdue = poll.until <= cx.turn.time.steady;
             let has_room = left > 0 && read.routes.len() < ROUTES_MAX;
             if !has_room && !is_overdue {
                 continue;
             }
-            if poll.kind == Kind::Pop
-                && let Some(passed_over) = self.congested.get_mut(&poll.connection)
-            {
-                passed_over.insert(read.pair.clone());
-                over.extend(is_overdue.then_some(poll.to));
+            if *was_congested && cx.turn.time.steady.since(poll.until) > CONGESTED_OVERTIME_MILLIS {
+                over.push(poll.to);
                 continue;
             }
             let mut stops: Vec<usize> = (0..shared).filter(|stop| read.supplies[*stop].serves(poll)).collect();
+            if let Some(passed_over) = poll.recipient().and_then(|connection| self.congested.get_mut(&connection)) {
+                // Like a pull, it waits for room as long as there are messages for it.
+                passed_over.insert(read.pair.clone());
+                *was_congested = true;
+                over.extend((is_overdue && stops.is_empty()).then_some(poll.to));
+                continue;
+            }
             if poll.kind != Kind::Pop {
                 // It leaves the messages to the others, so it reads supplies of its own.
                 let own: Vec<_> = stops.iter().filter_map(|stop| read.supplies[*stop].behind(passed)).collect();

@@ -44,6 +44,11 @@ pub(super) struct Poll {
 }
 
 impl Poll {
+    /// The connection that needs room for its messages. A notification carries none.
+    pub fn recipient(&self) -> Option<ConnectionId> {
+        (self.kind != Kind::Notification).then_some(self.connection)
+    }
+
     /// Whether it reads a queue of its topic, or of a retry topic. Ordered pops read retries too: the group may have been unordered before.
     pub fn reads(&self, queue: QueueId, is_retry: bool) -> bool {
         is_retry || self.queue.is_none_or(|own| own == queue)
@@ -55,6 +60,8 @@ pub(super) struct Waiting {
     pub poll: Arc<Poll>,
     /// It may repeat a pop whose answer was lost.
     pub may_repeat: bool,
+    /// It was not served at some time because its connection had no room.
+    pub was_congested: bool,
     /// Who only looks moves no cursor, and remembers by itself what it does not want.
     pub passed: BTreeMap<GroupQueue, QueueOffset>,
 }
@@ -129,7 +136,12 @@ impl Polls {
             Subscription { waiting: VecDeque::new(), reading: Reading::No, retry_topics, served: poll.to.0 as usize }
         });
         let may_repeat = poll.attempt.is_some();
-        subscription.waiting.push_back(Waiting { poll: Arc::new(poll), may_repeat, passed: BTreeMap::new() });
+        subscription.waiting.push_back(Waiting {
+            poll: Arc::new(poll),
+            may_repeat,
+            was_congested: false,
+            passed: BTreeMap::new(),
+        });
         self.wake(pair);
     }
 

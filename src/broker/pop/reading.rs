@@ -18,6 +18,7 @@ use crate::protocol::filter::TagFilter;
 use crate::protocol::ids::{QueueId, QueueOffset};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name;
+use crate::remoting::ConnectionId;
 use crate::store::{self, Patience, ReadError, ReadRequest, RunLimit, View};
 
 /// An answer takes no more messages once it has so many bytes.
@@ -115,6 +116,14 @@ pub(super) struct Harvest {
     pub batches: Result<Vec<Batch>, String>,
 }
 
+impl Harvest {
+    pub fn bytes_for(&self, connection: ConnectionId) -> usize {
+        let batches = self.batches.iter().flatten().filter(|batch| batch.poll.recipient() == Some(connection));
+        let messages = batches.flat_map(|batch| &batch.portions).flat_map(|portion| &portion.messages);
+        messages.map(|message| message.record.len()).sum()
+    }
+}
+
 /// A queue that a group pops for the first time, with its range at that moment.
 #[derive(Debug)]
 pub(super) struct NewQueue {
@@ -178,6 +187,18 @@ impl Scan for ReadMessages {
 
     fn failed(&self, reason: String) -> Event {
         self.event(Vec::new(), Err(reason))
+    }
+
+    fn recipients(&self) -> Vec<ConnectionId> {
+        let mut all: Vec<_> = self.routes.iter().filter_map(|route| route.poll.recipient()).collect();
+        all.sort_unstable();
+        all.dedup();
+        all
+    }
+
+    /// The read is shared by a group, so it must not wait for one of its members.
+    fn postponed(&self, congested: Vec<ConnectionId>) -> Option<Event> {
+        Some(Event::Pop(Scanned { tenure: self.tenure, found: Found::Congested(self.pair.clone(), congested) }))
     }
 }
 

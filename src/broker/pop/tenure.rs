@@ -84,6 +84,12 @@ impl Tenure {
         match found {
             Found::Records(page) => self.replay(page, cx),
             Found::Messages(harvest) => self.harvests.push(harvest),
+            Found::Congested(pair, connections) => {
+                for connection in connections {
+                    self.congested.entry(connection).or_default();
+                }
+                self.harvests.push(Harvest { pair, starts: Vec::new(), batches: Ok(Vec::new()) });
+            }
             Found::Originals(originals) => self.revival.found(originals, cx.turn),
         }
     }

@@ -99,8 +99,14 @@ pub(super) fn poll_time(command: &Command) -> Option<Duration> {
     Some(Duration::from_millis(command.ext.get(field)?.parse().ok()?).min(POLL_MAX))
 }
 
-/// The same pull, which a broker answers at once; none for other requests.
+/// The same pull or pop, which a broker answers at once; none for other requests.
 pub(super) fn without_waiting(command: &Command) -> Option<Command> {
+    if command.code == request::POP_MESSAGE {
+        let mut at_once = command.clone();
+        // With its time of birth, a pop that may not wait would count as too late after half a second.
+        ["pollTime", "bornTime"].iter().for_each(|name| at_once.ext.set_number(name, 0));
+        return Some(at_once);
+    }
     let flags: i32 = command.ext.get("sysFlag")?.parse().ok()?;
     let mut at_once = command.clone();
     at_once.ext.set_number("sysFlag", flags & !sys_flag::pull::SUSPEND);

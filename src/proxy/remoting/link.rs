@@ -122,7 +122,7 @@ impl Link {
     }
 }
 
-/// A consumer with a backlog asks for all its queues at once, and the answers together may be more than can wait for it. So a pull fetches what is there
+/// A consumer with a backlog asks for all its queues at once, and the answers together may be more than can wait for it. So a pull or pop fetches what is there
 /// when the client has room, and only if that is nothing it is held at the broker.
 async fn poll(
     broker: &Connection,
@@ -145,7 +145,7 @@ async fn poll(
                 call.await?
             }
         };
-        if answer.code != response::PULL_NOT_FOUND {
+        if !matches!(answer.code, response::PULL_NOT_FOUND | response::POLLING_TIMEOUT) {
             return Ok(answer);
         }
     }

@@ -2,6 +2,7 @@
 //! The requests that this end makes are in `asking`.
 
 mod asking;
+mod backpressure;
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -21,6 +22,8 @@ use super::transport::Transport;
 use super::{CallError, CloseReason, Counters};
 use crate::env::mailbox::oneshot;
 use crate::protocol::command::Command;
+
+pub(crate) use backpressure::{Charge, ReadPermit};
 
 /// Answers for which there is room at once.
 const ANSWERS_TOGETHER: usize = 63;
@@ -315,29 +318,6 @@ impl Connection {
             turn
         };
         turn.await.is_ok()
-    }
-
-    /// Whether a read for the peer would have to wait.
-    pub(crate) fn is_congested(&self) -> bool {
-        let outbox = self.outbox();
-        outbox.pace.may_read(outbox.bytes, self.room_for_answers()) != May::Begin
-    }
-
-    /// Waits until that is over, or the peer has gone.
-    pub(crate) async fn relieved(&self) {
-        if self.may_read().await {
-            self.read_nothing();
-        }
-    }
-
-    /// A read has brought nothing to be answered now.
-    pub(super) fn read_nothing(&self) {
-        let mut outbox = self.outbox();
-        outbox.pace.end(None, &self.shared.transport.outbound);
-        let somebody_waits = outbox.pace.somebody_waits();
-        let waker = outbox.wake_if(|_| somebody_waits);
-        drop(outbox);
-        wake(waker);
     }
 
     fn room_for_answers(&self) -> Room<'_> {

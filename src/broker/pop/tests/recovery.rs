@@ -1,4 +1,5 @@
 use super::*;
+use crate::broker::action::Action;
 use crate::broker::pop::journal::REPLAYED_RECORDS;
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::topic_name::REVIVE_GROUP;
@@ -63,6 +64,8 @@ fn with_sync_flush_an_answer_waits_for_its_record() {
     bench.jobs_run = false;
     let waiting = poll(bench, &[]);
     assert_eq!(polled(bench, waiting), None);
+    let is_charge = |action: &Action| matches!(action, Action::ChargeResponse { to, bytes: 1.. } if *to == waiting);
+    assert!(bench.outside.iter().any(is_charge), "it counts among the outbound bytes meanwhile");
     bench.jobs_run = true;
     bench.pass(1);
     assert_eq!(polled(bench, waiting).as_deref(), Some("a"));

@@ -1,0 +1,90 @@
+//! Backpressure for responses that are not read by the holder of their [`ReplySlot`](crate::remoting::ReplySlot).
+//!
+//! ```text
+//! ReadPermit: the peer has room --read--> Charge: the bytes that were read --dropped--> the response is in the outbox
+//! ```
+//!
+//! Both count against the peer's own limit and against `outbound_bytes`, as the read for a pull does.
+
+use super::{Connection, ConnectionId, wake};
+
+/// Room for one read for a peer.
+#[derive(Debug)]
+pub(crate) struct ReadPermit {
+    connection: Connection,
+    /// What the read has brought.
+    brought: Option<usize>,
+}
+
+/// Bytes in memory that are meant for a peer.
+#[derive(Debug)]
+pub(crate) struct Charge {
+    connection: Connection,
+    bytes: usize,
+}
+
+impl Connection {
+    /// A permit, if the peer has room now.
+    pub(crate) fn try_permit(&self) -> Option<ReadPermit> {
+        self.may_read_now().then(|| ReadPermit { connection: self.clone(), brought: None })
+    }
+
+    /// Waits for a permit. `None` when the peer has gone.
+    pub(crate) async fn permit(&self) -> Option<ReadPermit> {
+        self.may_read().await.then(|| ReadPermit { connection: self.clone(), brought: None })
+    }
+
+    /// Counts bytes that are in memory already, so it may exceed the limits.
+    pub(crate) fn charge(&self, bytes: usize) -> Charge {
+        self.outbox().pace.charge(bytes, &self.shared.transport.outbound);
+        Charge { connection: self.clone(), bytes }
+    }
+
+    /// Ends a read. `brought` is the size of its response, if it has one.
+    pub(in crate::remoting) fn end_read(&self, brought: Option<usize>) {
+        self.outbox().pace.end(brought, &self.shared.transport.outbound);
+        self.wake_waiting_reads();
+    }
+
+    fn wake_waiting_reads(&self) {
+        let mut outbox = self.outbox();
+        let somebody_waits = outbox.pace.somebody_waits();
+        let waker = outbox.wake_if(|_| somebody_waits);
+        drop(outbox);
+        wake(waker);
+    }
+}
+
+impl ReadPermit {
+    pub(crate) fn connection(&self) -> ConnectionId {
+        self.connection.id()
+    }
+
+    /// Whether `outbound_bytes` still has room for it. Many permits are given at once by a small estimate, and the first
+    /// reads may use up what all of them were given.
+    pub(crate) fn is_still_covered(&self) -> bool {
+        let transport = &self.connection.shared.transport;
+        let reserved = self.connection.outbox().pace.reserved();
+        transport.outbound.used().saturating_sub(reserved) < transport.limits().outbound_bytes
+    }
+
+    /// Replaces the estimate by the bytes that were read.
+    pub(crate) fn into_charge(mut self, bytes: usize) -> Charge {
+        self.brought = (bytes > 0).then_some(bytes);
+        self.connection.charge(bytes)
+    }
+}
+
+impl Drop for ReadPermit {
+    fn drop(&mut self) {
+        self.connection.end_read(self.brought);
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        let connection = &self.connection;
+        connection.outbox().pace.refund(self.bytes, &connection.shared.transport.outbound);
+        connection.wake_waiting_reads();
+    }
+}
