@@ -39,6 +39,8 @@ pub(super) struct Poll {
     pub filter: Option<Arc<Filter>>,
     /// Then it is answered without messages.
     pub until: Moment,
+    /// By how many milliseconds it came too late, if that is more than a delay in the network explains.
+    pub late_millis: Option<i64>,
     /// It would wait, but too many do.
     pub is_one_too_many: bool,
 }

@@ -22,7 +22,7 @@ use crate::protocol::headers::pop::{
     PopRequest, PopResponse, init_mode,
 };
 use crate::protocol::ids::Millis;
-use crate::protocol::pop::{BATCH_MAX, ORDERED_REVIVE_QUEUE};
+use crate::protocol::pop::{BATCH_MAX, LATE_POP_REMARK, ORDERED_REVIVE_QUEUE};
 use crate::protocol::sql92::Filter;
 use crate::protocol::sys_flag::perm;
 
@@ -34,6 +34,9 @@ const CONNECTION_POLLS_MAX: usize = 15_000;
 
 /// A pop that comes so long after its time is over gets nothing: its client has probably given up (Java: `isTimeoutTooMuch`).
 const LATE_MILLIS: i64 = 500;
+
+/// The log warns of such polls at most once in this time.
+const LATE_WARNING_MILLIS: i64 = 60_000;
 
 /// Bytes of an `attemptId`, which clients make of a UUID.
 const ATTEMPT_BYTES_MAX: usize = 128;
@@ -90,9 +93,17 @@ impl Tenure {
             tags,
             filter,
             until: cx.turn.time.steady.plus(if is_full { 0 } else { left.clamp(0, HOLD_MILLIS_MAX) }),
+            late_millis: (left < -LATE_MILLIS).then(|| left.saturating_neg()),
             is_one_too_many: is_full && left > 0,
         };
-        if self.is_stopping || kind == Kind::Pop && left < -LATE_MILLIS {
+        if let Some(late_millis) = poll.late_millis.filter(|_| cx.turn.time.steady >= self.next_late_warning) {
+            // Java's client does not show the remark of the response.
+            self.next_late_warning = cx.turn.time.steady.plus(LATE_WARNING_MILLIS);
+            tracing::warn!(broker = %cx.turn.identity, client = %client.remote, of = %pair, late_millis,
+                "a poll arrived after its poll time, so it is not held and a pop gets no messages; check whether the \
+                 client's clock is behind");
+        }
+        if self.is_stopping || kind == Kind::Pop && poll.late_millis.is_some() {
             cx.actions.push(nothing(&poll, cx.turn));
             return Ok(());
         }
@@ -220,15 +231,24 @@ pub(super) fn notification(has_msg: bool, polling_full: bool) -> Command {
 
 /// Answers a poll that gets no messages.
 pub(super) fn nothing(poll: &Poll, turn: &Turn) -> Action {
+    let late = poll.late_millis.map(|millis| {
+        format!(
+            "the broker[{}] {LATE_POP_REMARK}: the request arrived {millis} ms after bornTime + pollTime; the client's \
+             clock is behind the broker's, or the request was delayed",
+            turn.config.addresses.client
+        )
+    });
     let code = match poll.kind {
         Kind::Notification => {
-            return Action::Reply { to: poll.to, response: notification(false, poll.is_one_too_many) };
+            let response = Command { remark: late, ..notification(false, poll.is_one_too_many) };
+            return Action::Reply { to: poll.to, response };
         }
         Kind::Peek => response::PULL_NOT_FOUND,
         Kind::Pop if poll.is_one_too_many => response::POLLING_FULL,
         Kind::Pop => response::POLLING_TIMEOUT,
     };
-    let mut response = Command { code, remark: Some("NO_MESSAGE_IN_QUEUE".to_owned()), ..Command::default() };
+    let mut response =
+        Command { code, remark: late.or_else(|| Some("NO_MESSAGE_IN_QUEUE".to_owned())), ..Command::default() };
     pop_header(poll, turn.time.wall).encode(&mut response.ext);
     Action::Reply { to: poll.to, response }
 }

@@ -46,6 +46,8 @@ pub(super) struct Tenure {
     pub commits: Commits,
     pub revival: Revival,
     pub timed: Timed,
+    /// When the log may next warn of a poll that came too late.
+    pub next_late_warning: Moment,
     harvests: Vec<Harvest>,
     next_round: Moment,
 }
@@ -69,6 +71,7 @@ impl Tenure {
             commits: Commits::default(),
             revival: Revival::default(),
             timed: Timed::default(),
+            next_late_warning: cx.turn.time.steady,
             harvests: Vec::new(),
             next_round: cx.turn.time.steady,
         }

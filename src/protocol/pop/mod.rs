@@ -19,6 +19,10 @@ use super::ids::QueueId;
 /// Messages of one pop: a checkpoint has a bit for each.
 pub const BATCH_MAX: usize = 32;
 
+/// Part of the remark with which a broker refuses a pop that arrives after its poll time. The code is that of an empty
+/// poll, so only this text tells them apart.
+pub(crate) const LATE_POP_REMARK: &str = "pop message is timeout too much";
+
 /// The revive queue that the handles of an ordered pop name. There is no such queue.
 pub const ORDERED_REVIVE_QUEUE: QueueId = QueueId(999);
 

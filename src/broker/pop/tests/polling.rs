@@ -61,3 +61,17 @@ fn a_group_with_too_much_in_flight_gets_more_after_an_ack() {
     ack(bench, &got[0]);
     assert_eq!(polled(bench, waiting).as_deref(), Some("c"));
 }
+
+#[test]
+fn a_client_whose_clock_is_behind_is_told_so() {
+    let bench = &mut broker("", &[]);
+    let born = bench.now.wall.plus(-20_000).to_string();
+    let behind = [("bornTime", &*born), ("pollTime", "15000")];
+    let tells = |answer: Command| answer.remark.is_some_and(|text| text.contains("5000 ms") && text.contains("clock"));
+    assert!(tells(answer(bench, request::NOTIFICATION, &behind)));
+    bench.produce("t", 0, "a", "");
+    assert_eq!(answer(bench, request::NOTIFICATION, &behind).ext.get("hasMsg"), Some("true"));
+    assert!(tells(answer(bench, request::POP_MESSAGE, &behind)));
+    assert_eq!(shown(&pop(bench, &[])), "a");
+    assert_eq!(answer(bench, request::POP_MESSAGE, &[]).remark.as_deref(), Some("NO_MESSAGE_IN_QUEUE"));
+}

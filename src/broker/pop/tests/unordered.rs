@@ -101,7 +101,7 @@ fn wrong_requests_are_refused_with_their_reason() {
     check(request::POP_MESSAGE, &[("queueId", "2")], 29, "has 2 queues");
     check(request::POP_MESSAGE, &[("exp", "||")], 23, "names no tag");
     check(request::POP_MESSAGE, &[("expType", "SQL92"), ("exp", "a = 1")], 1, "enablePropertyFilter");
-    check(request::POP_MESSAGE, &[("bornTime", "1")], 210, "NO_MESSAGE");
+    check(request::POP_MESSAGE, &[("bornTime", "1")], 210, "pop message is timeout too much");
     let acking = |queue, offset, handle| [("queueId", queue), ("offset", offset), ("extraInfo", handle)];
     check(request::ACK_MESSAGE, &acking("0", "0", "0 x"), 1, "the handle is \"0 x\"");
     check(request::ACK_MESSAGE, &acking("0", "5", "0 1 1 0 0 b 0 5"), 208, "goes from 0 to 1");
