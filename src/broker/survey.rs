@@ -107,10 +107,15 @@ impl Handle {
             seen.add(piece, readers.view(), Patience::CachedOnly);
         }
         let (mut snapshot, cold) = seen.finish();
-        if !cold.is_empty() {
+        let is_oldest_cold = snapshot.store.earliest_store_time.is_none() && snapshot.store.log_bytes > 0;
+        if !cold.is_empty() || is_oldest_cold {
             // They are read from the disk, which may take its time.
             self.survey.latest.send_modify(|latest| latest.figures = Some(Arc::new(snapshot.clone())));
             read_ages(&mut snapshot.lags, cold, now, &readers).await;
+        }
+        if is_oldest_cold {
+            let read = readers.read_cold(|view| view.earliest_store_time(Patience::MayBlock)).await;
+            snapshot.store.earliest_store_time = read.ok().flatten();
         }
         Some(Arc::new(snapshot))
     }

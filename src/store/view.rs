@@ -327,6 +327,15 @@ impl View {
         self.shared.queues.held(counts)
     }
 
+    /// When the oldest message of the log was stored; `None` if the log is empty.
+    ///
+    /// # Errors
+    /// As [`View::record_at`].
+    pub fn earliest_store_time(&self, patience: Patience) -> Result<Option<Millis>, ReadError> {
+        let (first, written) = self.log_range();
+        Ok(self.shared.log.read_up_to(first, written, 76, patience)?.as_deref().and_then(store_time_of))
+    }
+
     /// Sizes and positions as of now.
     #[must_use]
     pub fn usage(&self) -> Usage {
@@ -338,7 +347,6 @@ impl View {
         let first = log.first();
         let segments = (written.0 - first.0 + log.segment_bytes() - 1) / log.segment_bytes();
         let disks = self.shared.disks();
-        let oldest = log.read_up_to(first, written, 76, Patience::CachedOnly).ok().flatten();
         Usage {
             first,
             written,
@@ -351,7 +359,7 @@ impl View {
             disk_used_ratio: disks.log.used_ratio(),
             disk: disks.log,
             queues_disk_used_ratio: disks.queues.unwrap_or(disks.log).used_ratio(),
-            earliest_store_time: oldest.as_deref().and_then(store_time_of),
+            earliest_store_time: self.earliest_store_time(Patience::CachedOnly).ok().flatten(),
             newest_store_time: Millis(self.shared.newest_time.load(Ordering::Relaxed)),
             index_bytes: self.shared.index.bytes(),
         }

@@ -115,6 +115,8 @@ async fn what_waits_has_an_age_after_a_restart() -> Outcome<()> {
         until(name, || async { shown(&running, name, "consumer_group=\"g\"").await.iter().any(|age| *age > 0.0) })
             .await;
     }
+    let name = "rocketmq_storage_message_reserve_time_milliseconds";
+    until("the age of the log", || async { !shown(&running, name, "").await.is_empty() }).await;
     running.stop().await;
     Ok(())
 }
