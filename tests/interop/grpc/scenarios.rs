@@ -260,7 +260,12 @@ fn ordered_retries(scene: &Scene) {
     let mut heard = consumer.heard(5);
     let has_come_twice = heard[1..].iter().any(|message| message["body"] == *"first");
     if has_come_twice && (scene.program.language, scene.deployment.layout) == (Python, Layout::BeforeJava) {
-        // Seen once, for a reason that is not known: both copies of the batch are consumed side by side.
+        // Seen once: both copies of the batch were consumed side by side. The order of acks cannot explain it. Here Java's
+        // broker blocks the queue, for 15 minutes, and the Proxy ends that early only for a client that has left or did
+        // not get the response. The library repeats an attemptId only after a receive has raised an exception.
+        // Java 5.5.0 has a race that fits, though it was not reproduced: every 10 s `QueueLevelConsumerManager.autoClean`
+        // removes a group's empty map without a lock. If the group's first `update` has just fetched that map, the batch
+        // is recorded in a detached one, and the next pop gets it again.
         return assert_eq!(scene.deployment.dead_letters(&scene.name)[0], "fail");
     }
     if scene.program.language == Go {
