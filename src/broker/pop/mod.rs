@@ -9,6 +9,8 @@
 //! The table is `consumption/leases`; this folder joins it with topics, offsets and the log, which it borrows as a `Context`. Requests only
 //! change memory. What follows from all of them is done once a turn, in the order of `Tenure::upkeep`, with one write.
 //!
+//! `order.rs` makes the acks of ordered pops take effect in order. `timed.rs` matches checkpoints and acks that come out of timers.
+//!
 //! Invariants: all state belongs to one tenure, which begins by reading the log, so a restart, a new leader and a failed write are the same
 //! case; an answer waits for its records as a producer's does; one read at a time serves all polls of a group and topic; a slave that acts for
 //! its master writes nothing, and commits no offset past a message that it has given out and that is not acknowledged. What it would have
