@@ -18,7 +18,7 @@ use crate::protocol::command::Command;
 use crate::protocol::headers::lite::PopLiteRequest;
 use crate::protocol::headers::pop::{LeaseTime, NotificationRequest, NotificationResponse, PopRequest, init_mode};
 use crate::protocol::ids::{QueueId, millis};
-use crate::protocol::pop::BATCH_MAX;
+use crate::protocol::pop::{BATCH_MAX, LATE_POP_REMARK};
 use crate::protocol::properties::key;
 use crate::protocol::record::RecordView;
 use crate::protocol::topic_name;
@@ -203,6 +203,7 @@ impl<'a> Poll<'a> {
         }
         let link = self.session.link(self.caller.shared(), master).await?;
         let explained = |error| match error {
+            error if is_late(&error) => error,
             Error::Broker { code: response::PULL_NOT_FOUND | response::POLLING_TIMEOUT, .. } => nothing(),
             _ if self.session.has_ended() => {
                 let id = self.caller.id().unwrap_or_default();
@@ -213,9 +214,18 @@ impl<'a> Poll<'a> {
             }
             other => other,
         };
-        let call =
-            link.begin_call(self.question(wait)?, wait + POP_PATIENCE).map_err(Error::from).map_err(explained)?;
-        Ok((master, call.await.map_err(Error::from).and_then(success).map_err(explained)?))
+        // Zero is now by the broker's clock, except in a lite pop at Java's broker.
+        let omits_time = wait.is_zero() && self.group.lite_parent().is_none();
+        let mut born_time = if omits_time { 0 } else { self.caller.shared().wall().0 };
+        loop {
+            let call = link.begin_call(self.question(wait, born_time)?, wait + POP_PATIENCE);
+            let call = call.map_err(Error::from).map_err(explained)?;
+            match call.await.map_err(Error::from).and_then(success) {
+                // The client still waits, so it is the Proxy's clock that is behind the broker's.
+                Err(error) if is_late(&error) && born_time != 0 && !self.is_abandoned.load(Relaxed) => born_time = 0,
+                answer => return Ok((master, answer.map_err(explained)?)),
+            }
+        }
     }
 
     /// What our brokers take in the place of a push consumer's invisible time. Java's do not know the field, and the time in the
@@ -225,7 +235,7 @@ impl<'a> Poll<'a> {
         self.auto_renew.then_some(time + i64::from(time == self.invisible_time))
     }
 
-    fn question(&self, wait: Duration) -> Result<Command, Error> {
+    fn question(&self, wait: Duration, born_time: i64) -> Result<Command, Error> {
         let pop = PopRequest {
             consumer_group: &self.group.0.group_name,
             topic: &self.topic.name,
@@ -233,8 +243,7 @@ impl<'a> Poll<'a> {
             max_msg_nums: self.batch_size.min(BATCH_MAX as i32),
             invisible_time: self.invisible_time,
             poll_time: millis(wait),
-            // Zero is now by the broker's clock. If that is ahead, it would refuse a pop without a wait as late.
-            born_time: if wait.is_zero() { 0 } else { self.caller.shared().wall().0 },
+            born_time,
             init_mode: init_mode::MAX,
             exp_type: Some(&self.wanted.expression_type),
             exp: Some(&self.wanted.sub_string),
@@ -422,6 +431,11 @@ fn wait(options: &Options, asked: Option<api::Duration>, left: Option<Duration>)
     let shortest = Some(options.poll_min.min(options.poll_max)).filter(|min| *min <= longest).unwrap_or_default();
     let asked = asked.map_or(longest, |asked| Duration::from_millis(asked.millis().max(0).unsigned_abs()));
     Ok(asked.clamp(shortest, longest))
+}
+
+/// Whether a broker has refused a pop because its poll time was over, and not because there are no messages.
+fn is_late(error: &Error) -> bool {
+    matches!(error, Error::Broker { code: response::POLLING_TIMEOUT, remark } if remark.contains(LATE_POP_REMARK))
 }
 
 fn nothing() -> Error {

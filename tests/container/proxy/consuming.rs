@@ -1,9 +1,13 @@
 //! Messages on their way out: filters, retries, order, dead letters.
 
+use std::sync::Arc;
+
+use mqcontainer::env::Env;
 use mqcontainer::proxy::api::*;
 
 use super::client::*;
 use super::*;
+use crate::clock::Hasty;
 use crate::support::send_command;
 
 #[tokio::test]
@@ -176,4 +180,19 @@ async fn a_simple_consumer_gets_a_waiting_message_whichever_master_it_names() {
         assert_eq!(code, Code::Ok, "{broker}");
         assert_eq!((&system(&messages[0]).store_host, client.ack(&messages[0]).await), (broker, Code::Ok));
     }
+}
+
+#[tokio::test]
+async fn a_proxy_whose_clock_is_behind_the_brokers_delivers_messages() {
+    let (port, clock) = (free_port(), Arc::new(Hasty::default()));
+    clock.pass(std::time::Duration::from_secs(3_600));
+    let (folder, tables) = (tempfile::tempdir().unwrap(), broker_table("b0", port));
+    let running = Running::start_in(folder, &tables, |env| Env { clock, ..env }).await.unwrap();
+    let cluster = Cluster { running, brokers: vec![format!("127.0.0.1:{port}")], admin: Peer::new() };
+    cluster.topic(TOPIC, "NORMAL", 1, 6).await;
+    let proxy = cluster.proxy("").await;
+    let client = Client::connect(&proxy, "c").await;
+    client.send(message_with("a", |_| {})).await;
+    let poll = ReceiveMessageRequest { long_polling_timeout: Some(Duration::of_millis(20_000)), ..simple(HOUR) };
+    assert_eq!(client.receive(&poll).await.0, Code::Ok);
 }
