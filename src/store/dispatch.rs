@@ -13,7 +13,7 @@ use super::layout;
 use super::lite;
 use super::shared::Shared;
 use crate::config::DelayLevels;
-use crate::protocol::ids::{Millis, QueueId, QueueOffset, millis};
+use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset, millis};
 use crate::protocol::java_hash;
 use crate::protocol::properties::{self, key};
 use crate::protocol::record::RecordView;
@@ -40,6 +40,8 @@ pub struct Arrival {
     pub store_time: Millis,
     /// Bytes of its record.
     pub size: i32,
+    /// Where its record starts in the commit log.
+    pub physical: PhysicalOffset,
 }
 
 /// A record's queue misses messages before it.
@@ -204,9 +206,16 @@ fn push(
     (unit, store_time): (Unit, Millis),
     numbering: Numbering,
 ) -> Result<Enqueued, Gap> {
-    let Unit { size, tags_code, .. } = unit;
-    let arrival =
-        Arrival { topic: Arc::clone(&queue.topic), queue: queue.id, queue_offset: offset, tags_code, store_time, size };
+    let Unit { physical, size, tags_code } = unit;
+    let arrival = Arrival {
+        topic: Arc::clone(&queue.topic),
+        queue: queue.id,
+        queue_offset: offset,
+        tags_code,
+        store_time,
+        size,
+        physical,
+    };
     let push = queue.push(offset, unit, numbering, &shared.queues.slabs);
     shared.queues.list(queue, push.due);
     let restarted = match push.pushed {

@@ -172,10 +172,15 @@ pub(in crate::broker) fn arrived(core: &mut Core, arrival: &Arrival) {
     if !core.leadership.delivers(&core.turn) {
         return;
     }
-    // Who is past it was so in a queue that has expired since, or in a longer log.
+    // A group that is past a new message has its offset from an expired queue, or from a longer log. A new leader also
+    // dispatches messages of earlier epochs, which groups may have consumed: for those, the end of the queue is the limit.
+    let epoch = core.leadership.log.epoch_log.epochs().newest();
+    let is_inherited = epoch.is_some_and(|epoch| arrival.physical < epoch.start);
+    let limit =
+        if is_inherited { core.turn.view.next_number(&arrival.topic, LITE_QUEUE) } else { arrival.queue_offset };
     let first = TopicGroup { topic: Arc::clone(&arrival.topic), group: Arc::default() };
     let pairs = core.consumption.offsets.behind(Some(&first)).take_while(|(pair, ..)| pair.topic == arrival.topic);
-    let ahead = pairs.filter(|(_, offsets, _)| offsets.get(&LITE_QUEUE) > Some(&arrival.queue_offset));
+    let ahead = pairs.filter(|(_, offsets, _)| offsets.get(&LITE_QUEUE) > Some(&limit));
     for pair in ahead.map(|(pair, ..)| pair.clone()).collect::<Vec<_>>() {
         core.consumption.offsets.commit(
             core.turn.time.wall,

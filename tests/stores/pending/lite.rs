@@ -81,9 +81,7 @@ pub async fn write(client: &Peer, broker: &str, broker_name: &str) -> Outcome<()
 }
 
 pub async fn check_delivered(client: &Peer, broker: &str) -> Outcome<()> {
-    // A DLedger leader that dispatches its inherited log moves lite offsets back, so the acknowledged message may return.
-    let read = bodies(&pop(client, broker, "read", 32).await?);
-    assert_eq!(read.strip_prefix(&["acknowledged".to_owned()]).unwrap_or(&read), ["in-flight", "not-popped"]);
+    assert_eq!(bodies(&pop(client, broker, "read", 32).await?), ["in-flight", "not-popped"]);
     assert_eq!(bodies(&pop(client, broker, "unread", 32).await?), ["first", "second"]);
     Ok(())
 }
