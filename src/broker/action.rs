@@ -284,6 +284,20 @@ pub enum Cleaning {
     Queues,
 }
 
+impl AfterAppend {
+    /// Whether the append continues the life of a message that was accepted earlier.
+    pub(super) fn copies_accepted_message(&self) -> bool {
+        matches!(
+            self,
+            AfterAppend::Transaction(_)
+                | AfterAppend::SendBack { .. }
+                | AfterAppend::Delayed { .. }
+                | AfterAppend::Timer { .. }
+                | AfterAppend::Pop(_)
+        )
+    }
+}
+
 /// What an append was for.
 #[derive(Debug)]
 pub enum AfterAppend {

@@ -52,7 +52,7 @@ use super::requests::early::{Early, early_deadline};
 use super::requests::forward::consume_directly_found;
 use super::requests::pull::{nothing_pulled, read_again};
 use super::requests::reply::reply_pushed;
-use super::requests::send_back::send_back_found;
+use super::requests::send_back::{send_back_found, warn_of_dead_letter};
 use super::requests::{self, lock};
 use super::role::entry::join;
 use super::role::slaves::Slaves;
@@ -304,7 +304,12 @@ impl Core {
                     }
                     self.answer(to, Answer { response: requests::ok(), after }, actions);
                 }
-                Err(error) => actions.push(Action::Reply { to, response: error.to_response() }),
+                Err(error) => {
+                    if dead {
+                        warn_of_dead_letter(&self.turn, &topic, &group, &error);
+                    }
+                    actions.push(Action::Reply { to, response: error.to_response() });
+                }
             },
             AfterAppend::Timer { topic } => {
                 timer_appended(&mut self.schedule, &mut self.stats, &self.turn, &topic, result)

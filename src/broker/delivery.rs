@@ -18,6 +18,7 @@ use super::core::Core;
 use super::error::Error;
 use super::event::DelayedUnit;
 use super::leadership::Leadership;
+use super::property_limit;
 use super::requests;
 use super::schedule::Schedule;
 use super::schedule::delay::Due;
@@ -114,7 +115,8 @@ fn not_found(schedule: &mut Schedule, leadership: &Leadership, turn: &Turn, leve
 }
 
 /// A master stores the message; a slave that acts for it has another master do that.
-fn deliver(catalogue: &Catalogue, turn: &Turn, level: usize, offset: QueueOffset, message: NewMessage) -> Action {
+fn deliver(catalogue: &Catalogue, turn: &Turn, level: usize, offset: QueueOffset, mut message: NewMessage) -> Action {
+    property_limit::fit(&mut message);
     if turn.is_slave() {
         let then = AfterEscape::Delayed { level, offset };
         return escape(catalogue, message, then);
@@ -162,8 +164,11 @@ pub(super) fn escaped(
             stats.given_back(turn.time.steady, &topic, &group, dead);
             actions.push(Action::Reply { to, response: requests::ok() });
         }
-        (AfterEscape::SendBack { to, .. }, Err(reason)) => {
+        (AfterEscape::SendBack { to, group, topic, dead }, Err(reason)) => {
             let error = Error::NoMasterNear { broker: turn.config.addresses.client.to_string(), reason };
+            if dead {
+                requests::send_back::warn_of_dead_letter(turn, &topic, &group, &error);
+            }
             actions.push(Action::Reply { to, response: error.to_response() });
         }
     }

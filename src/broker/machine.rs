@@ -144,6 +144,7 @@ enum Appending {
 impl Appending {
     fn entry(&self, store_host: SocketAddr) -> Entry<'_> {
         match self {
+            Appending::Messages(messages, then) if then.copies_accepted_message() => Entry::Copies(messages),
             Appending::Messages(messages, _) => Entry::Messages(messages),
             Appending::Plain(send) => send.entry(store_host),
         }

@@ -64,6 +64,7 @@ pub mod machine;
 mod metadata;
 mod open;
 pub mod pop;
+mod property_limit;
 mod queue_ends;
 pub mod raft;
 mod readers;

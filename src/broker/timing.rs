@@ -11,6 +11,7 @@ use super::core::Core;
 use super::delivery::{due_message, escape};
 use super::error::Error;
 use super::leadership::Leadership;
+use super::property_limit;
 use super::raft::table_record::system_message;
 use super::schedule::Schedule;
 use super::stats::{MessageKind, Stats};
@@ -138,18 +139,21 @@ fn timer_message(catalogue: &Catalogue, turn: &Turn, timer: &DueTimer) -> Option
     message.prepared_transaction_offset = timers::origin(record.physical_offset);
     if timer.waits_on {
         (message.topic, message.queue) = (topic_name::WHEEL_TIMER.into(), QueueId(0));
-    } else if let Some(stamped) = stamped(&record, turn.time.wall) {
-        message.properties = stamped.into();
+    } else {
+        if let Some(stamped) = stamped(&record, turn.time.wall) {
+            message.properties = stamped.into();
+        }
+        property_limit::fit(&mut message);
     }
     Some(message)
 }
 
-/// The properties with the times at which the timer came and went, as Java adds them; none when there is no room for that.
+/// The properties with the times at which the timer came and went, as Java adds them; none when they are not UTF-8.
 fn stamped(record: &RecordView<'_>, now: Millis) -> Option<String> {
     let mut text = str::from_utf8(record.properties).ok()?.to_owned();
     properties::set(&mut text, key::TIMER_ENQUEUE_MS, itoa::Buffer::new().format(record.store_timestamp.0));
     properties::set(&mut text, key::TIMER_DEQUEUE_MS, itoa::Buffer::new().format(now.0));
-    (text.len() <= properties::LENGTH_MAX).then_some(text)
+    Some(text)
 }
 
 #[cfg(test)]

@@ -191,7 +191,13 @@ impl<'a> Delivery<'a> {
         };
         // A group that reads its own dead letters would receive the copy next, and copy it again.
         if self.topic.strip_prefix(DLQ_PREFIX) != Some(self.group) {
-            self.ask(shared, command(request::CONSUMER_SEND_MSG_BACK, |ext| header.encode(ext))).await?;
+            let stored = self.ask(shared, command(request::CONSUMER_SEND_MSG_BACK, |ext| header.encode(ext))).await;
+            stored.inspect_err(|error| {
+                tracing::warn!(
+                    topic = self.topic, group = self.group, message_id, %error,
+                    "dead letter not stored; it is tried again at the next delivery, and an ordered queue waits until then"
+                );
+            })?;
         }
         match self.acknowledge(shared).await {
             // A client repeats this call after any error, and would make another dead letter each time.

@@ -113,7 +113,7 @@ fn checked_size(record: &NewRecord<'_>, body_max: usize) -> Result<usize, Append
     if record.body.len() > body_max {
         return Err(AppendError::MessageTooLarge { size: record.body.len(), max: body_max });
     }
-    let (size, max) = (record::size_of(record), body_max + RECORD_OVERHEAD_MAX);
+    let (size, max) = (record::size_of(record), body_max.saturating_add(RECORD_OVERHEAD_MAX));
     if size > max { Err(AppendError::MessageTooLarge { size, max }) } else { Ok(size) }
 }
 
@@ -160,8 +160,11 @@ impl Writer {
         let mut draft = self.make_room((0..count).map(entry));
         let body_max = self.shared.settings().max_message_bytes;
         for entry in (0..count).map(entry) {
-            let numbered =
-                if let Entry::Messages(append) = entry { lite::numbered(&self.shared, append) } else { None };
+            let (numbered, body_max) = match entry {
+                Entry::Messages(append) => (lite::numbered(&self.shared, append), body_max),
+                Entry::Copies(append) => (lite::numbered(&self.shared, append), usize::MAX),
+                Entry::Prepared { .. } => (None, body_max),
+            };
             let entry = numbered.as_ref().map_or(entry, Entry::Messages);
             let size = match self.check(&entry, body_max) {
                 Ok(size) => size,
@@ -180,7 +183,9 @@ impl Writer {
                 continue;
             }
             outcome.results.push(Ok(match &entry {
-                Entry::Messages(append) => self.encode(append, numbered.is_some(), now, &mut draft),
+                Entry::Messages(append) | Entry::Copies(append) => {
+                    self.encode(append, numbered.is_some(), now, &mut draft)
+                }
                 Entry::Prepared { topic, shared, messages } => {
                     self.encode_prepared((topic, shared, messages), now, &mut draft)
                 }
@@ -224,7 +229,7 @@ impl Writer {
     fn check(&self, entry: &Entry<'_>, body_max: usize) -> Result<usize, AppendError> {
         let mut size = 0;
         match entry {
-            Entry::Messages(append) => {
+            Entry::Messages(append) | Entry::Copies(append) => {
                 for record in append.messages.iter().map(NewMessage::as_record) {
                     check_queue(&record)?;
                     size += checked_size(&record, body_max)?;

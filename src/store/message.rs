@@ -89,11 +89,13 @@ pub struct Append {
     pub messages: SmallVec<[NewMessage; 1]>,
 }
 
-/// An append in either form.
+/// An append in any form.
 #[derive(Clone, Copy, Debug)]
 pub enum Entry<'a> {
     /// Any messages.
     Messages(&'a Append),
+    /// Copies of messages that the log has accepted before. `maxMessageSize` does not apply: it may have been lowered since.
+    Copies(&'a Append),
     /// Messages for one queue that another task has prepared.
     Prepared {
         /// The topic that they were prepared for.
@@ -109,7 +111,9 @@ impl Entry<'_> {
     /// Shows each of its records.
     pub(super) fn each_record(&self, mut look: impl FnMut(&NewRecord<'_>)) {
         match self {
-            Entry::Messages(append) => append.messages.iter().for_each(|message| look(&message.as_record())),
+            Entry::Messages(append) | Entry::Copies(append) => {
+                append.messages.iter().for_each(|message| look(&message.as_record()))
+            }
             Entry::Prepared { shared, messages, .. } => messages.records(shared).for_each(|(record, _)| look(&record)),
         }
     }

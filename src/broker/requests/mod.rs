@@ -157,7 +157,7 @@ impl Core {
                 return Ok(Outcome::Later);
             }
             own::WATCH_TABLES => return later(self.watch_tables(to, command, actions)),
-            request::CONSUMER_SEND_MSG_BACK => return later(self.send_back(now, to, command, actions)),
+            request::CONSUMER_SEND_MSG_BACK => return later(self.send_back(to, command, actions)),
             request::LOCK_BATCH_MQ => {
                 let Core { turn, clients, leadership, .. } = self;
                 return later(lock::lock_queues(clients, leadership, turn, to, command, actions));

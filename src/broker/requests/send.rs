@@ -20,6 +20,7 @@ use crate::broker::catalogue::topics::NewTopic;
 use crate::broker::clients::Clients;
 use crate::broker::core::{Client, Core};
 use crate::broker::error::Error;
+use crate::broker::property_limit;
 use crate::broker::schedule::{Schedule, timer};
 use crate::broker::stats::{MessageKind, Stats};
 use crate::broker::transactions::Prepared;
@@ -102,7 +103,8 @@ impl Core {
             command,
             &mut properties,
         )?;
-        let delay_level = if dead.is_some() { 0 } else { directives.delay_level };
+        let (delay_level, is_timed) =
+            if dead.is_some() { (0, false) } else { (directives.delay_level, directives.timed) };
         let (mut topic, mut queue) = dead.unwrap_or((topic, asked));
         let unique_key = complete_properties(&mut self.unique_ids, &self.turn, now, &directives, &mut properties);
         let mut kind = if is_half { MessageKind::Transaction } else { message_kind(&directives, delay_level) };
@@ -126,7 +128,11 @@ impl Core {
             properties: properties.into(),
             body: command.body.to_bytes(),
         };
-        let slot = if directives.timed { timer::hold(&self.turn, &mut message)? } else { None };
+        let slot = if is_timed { timer::hold(&self.turn, &mut message)? } else { None };
+        // A broker has accepted it before: a consumer returns it, or an acting slave forwards it.
+        if directives.has_broker_properties || topic_name::is_retry(header.topic) {
+            property_limit::fit(&mut message);
+        }
         let recall_handle = slot.and_then(|slot| super::recall::handle(&self.turn, header.topic, slot, &unique_key));
         let half =
             is_half.then(|| self.transactions.prepare(&self.turn, header.producer_group, &mut message)).transpose()?;
@@ -192,7 +198,12 @@ impl Core {
         let to = sent.to;
         let appended = match result {
             Ok(appended) => appended,
-            Err(error) => return actions.push(not_stored(&mut self.stats, to, &error)),
+            Err(error) => {
+                if let Some(group) = sent.topic.strip_prefix(topic_name::DLQ_PREFIX) {
+                    super::send_back::warn_of_dead_letter(&self.turn, &sent.topic, group, &error);
+                }
+                return actions.push(not_stored(&mut self.stats, to, &error));
+            }
         };
         if let Some(half) = sent.half.take() {
             self.transactions.prepared(&self.turn, half, &appended);
@@ -227,7 +238,11 @@ pub(super) fn check_send(
     header: &SendRequest<'_>,
     client: &Client,
 ) -> Result<(Arc<str>, Arc<TopicConfig>), Error> {
-    let is_order_topic = || catalogue.topics.get(header.topic).is_some_and(|(_, config)| config.order);
+    // Ordered consumers send their dead letters to their retry topic, and cannot go on before that succeeds.
+    let is_order_topic = || {
+        !topic_name::is_retry(header.topic)
+            && catalogue.topics.get(header.topic).is_some_and(|(_, config)| config.order)
+    };
     if !perm::is_writable(i32::from(turn.config.requests.permission)) && is_order_topic() {
         return Err(Error::BrokerNotWritable { broker: turn.config.addresses.client.to_string() });
     }

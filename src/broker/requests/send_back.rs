@@ -3,6 +3,9 @@
 //!
 //! The answer comes as soon as the message is in the log, as in Java: a client that hears of a late sync or slave, or hears nothing in
 //! time, gives the message back once more, and it comes twice. Only a DLedger group is waited for, which could still lose it.
+//!
+//! A broker that is being drained refuses retries, which clients then send to another broker. It does store dead letters: an ordered consumer cannot
+//! pass a message before its dead letter is stored, so the broker would never become empty.
 
 use std::sync::Arc;
 
@@ -14,12 +17,13 @@ use crate::broker::core::Core;
 use crate::broker::delivery::escape;
 use crate::broker::error::Error;
 use crate::broker::leadership::Leadership;
+use crate::broker::property_limit;
 use crate::broker::requests::send::delay;
 use crate::broker::schedule::Schedule;
 use crate::broker::turn::Turn;
 use crate::protocol::command::Command;
 use crate::protocol::headers::send::SendBackRequest;
-use crate::protocol::ids::{Millis, PhysicalOffset, QueueId};
+use crate::protocol::ids::{PhysicalOffset, QueueId};
 use crate::protocol::properties::{self, key};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::sys_flag::{self, perm};
@@ -37,8 +41,9 @@ pub struct SendBack {
     to: RequestId,
     at: PhysicalOffset,
     group: Arc<str>,
-    retry_topic: Arc<str>,
+    retry_queues: i32,
     retry_queue: QueueId,
+    unit_mode: bool,
     delay_level: i32,
     tries_max: i32,
 }
@@ -59,29 +64,23 @@ impl Core {
     /// Checks a send-back and looks the message up.
     pub(in crate::broker) fn send_back(
         &mut self,
-        now: Millis,
         to: RequestId,
         command: &Command,
         actions: &mut Vec<Action>,
     ) -> Result<(), Error> {
         let header = SendBackRequest::decode(&command.ext)?;
         let (group, settings) = self.catalogue.group_in_use(&self.turn, header.group)?;
-        if !perm::is_writable(i32::from(self.turn.config.requests.permission)) {
-            return Err(Error::BrokerNotWritable { broker: self.turn.config.addresses.client.to_string() });
-        }
-        if settings.retry_queue_nums <= 0 {
+        if settings.retry_queue_nums <= 0 && header.delay_level >= 0 {
             actions.push(Action::Reply { to, response: super::ok() });
             return Ok(());
         }
-        let retry_topic =
-            retry_topic(&mut self.catalogue, &self.turn, now, &group, settings.retry_queue_nums, header.unit_mode)?;
-        self.queue_turn = self.queue_turn.wrapping_add(1) & i32::MAX;
         let send_back = SendBack {
             to,
             at: header.offset,
             group,
-            retry_topic,
-            retry_queue: QueueId(self.queue_turn % settings.retry_queue_nums),
+            retry_queues: settings.retry_queue_nums,
+            retry_queue: self.next_queue(settings.retry_queue_nums),
+            unit_mode: header.unit_mode,
             delay_level: header.delay_level,
             tries_max: super::reconsume_times_max(command, header.max_reconsume_times, &settings),
         };
@@ -91,21 +90,18 @@ impl Core {
 }
 
 /// The retry topic of a group. A slave makes no topic: the master that takes the message does.
-fn retry_topic(
-    catalogue: &mut Catalogue,
-    turn: &Turn,
-    now: Millis,
-    group: &str,
-    queues: i32,
-    unit_mode: bool,
-) -> Result<Arc<str>, Error> {
-    let name = topic_name::retry_topic(group);
+fn retry_topic(catalogue: &mut Catalogue, turn: &Turn, send_back: &SendBack) -> Result<Arc<str>, Error> {
+    if !perm::is_writable(i32::from(turn.config.requests.permission)) {
+        return Err(Error::BrokerNotWritable { broker: turn.config.addresses.client.to_string() });
+    }
+    let name = topic_name::retry_topic(&send_back.group);
     if turn.is_slave() {
         return Ok(name.into());
     }
     catalogue.check_open(turn, &name)?;
-    let sys_flag = if unit_mode { sys_flag::topic::UNIT_SUB } else { 0 };
-    let (retry_topic, config) = catalogue.topics.ensure(now, &name, queues, false, sys_flag).ok_or(TOPICS_FULL)?;
+    let sys_flag = if send_back.unit_mode { sys_flag::topic::UNIT_SUB } else { 0 };
+    let (retry_topic, config) =
+        catalogue.topics.ensure(turn.time.wall, &name, send_back.retry_queues, false, sys_flag).ok_or(TOPICS_FULL)?;
     if !perm::is_writable(config.perm) {
         return Err(Error::TopicNotWritable { topic: name });
     }
@@ -135,22 +131,21 @@ pub(in crate::broker) fn send_back_found(
     }
     properties::set(&mut properties, key::WAIT_STORE_MSG_OK, "false");
     let original: Arc<str> = properties::get(&properties, key::RETRY_TOPIC).unwrap_or_default().into();
-    // The record was read meanwhile.
-    catalogue.check_open(turn, &send_back.retry_topic)?;
     let dead = message.reconsume_times >= send_back.tries_max || send_back.delay_level < 0;
     let (mut topic, mut queue, level) = if dead {
         properties::remove(&mut properties, key::DELAY_TIME_LEVEL);
-        (dead_letter_of(catalogue, turn, &send_back.group)?, QueueId(0), 0)
+        let topic = dead_letter_of(catalogue, turn, &send_back.group);
+        (topic.inspect_err(|error| warn_of_dead_letter(turn, &original, &send_back.group, error))?, QueueId(0), 0)
     } else {
         let level = send_back.level_after(message.reconsume_times);
         if !topic_name::is_retry(message.topic) {
             properties::set(&mut properties, key::ORIGIN_QUEUE_ID, &message.queue_id.to_string());
         }
         properties::set(&mut properties, key::DELAY_TIME_LEVEL, &level.to_string());
-        (Arc::clone(&send_back.retry_topic), send_back.retry_queue, level)
+        (retry_topic(catalogue, turn, send_back)?, send_back.retry_queue, level)
     };
     delay(schedule, level, &mut topic, &mut queue, &mut properties);
-    let copy = NewMessage {
+    let mut copy = NewMessage {
         topic,
         queue,
         flag: message.flag,
@@ -163,6 +158,10 @@ pub(in crate::broker) fn send_back_found(
         properties: properties.into(),
         body: record.slice_ref(message.body),
     };
+    if !property_limit::fit(&mut copy) {
+        // Bytes that are not UTF-8 have grown in the conversion to text.
+        copy.properties = record.slice_ref(message.properties);
+    }
     let (to, group) = (send_back.to, Arc::clone(&send_back.group));
     if turn.is_slave() {
         actions.push(escape(catalogue, copy, AfterEscape::SendBack { to, group, topic: original, dead }));
@@ -173,6 +172,14 @@ pub(in crate::broker) fn send_back_found(
     let then = AfterAppend::SendBack { to, group, topic: original, dead, goal };
     actions.push(Action::Append { messages: Append { messages: smallvec::smallvec![copy] }, then });
     Ok(())
+}
+
+/// Clients repeat a failed dead letter silently, so the operator has to hear of it from the broker.
+pub(in crate::broker) fn warn_of_dead_letter(turn: &Turn, topic: &str, group: &str, error: &Error) {
+    tracing::warn!(
+        broker = %turn.identity, topic, group, %error,
+        "dead letter not stored; the message stays in its queue, and an ordered consumer waits until a later attempt succeeds"
+    );
 }
 
 /// The dead letter topic of a group; a slave makes none, as above.

@@ -2,7 +2,9 @@
 
 mod admin;
 mod clients;
+mod dead_letters;
 mod figures;
+mod messages;
 mod plain;
 mod pulling;
 mod replicas;

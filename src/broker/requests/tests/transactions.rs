@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::messages::{bench, bodies, messages};
 use crate::broker::action::{Action, AfterEscape};
 use crate::broker::core::{Core, Loaded};
 use crate::broker::event::Event;
@@ -10,14 +11,14 @@ use crate::broker::testing::{Bench, command, send_fields};
 use crate::broker::transactions::GROUP;
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
-use crate::protocol::ids::{BrokerId, PhysicalOffset, QueueId, QueueOffset};
+use crate::protocol::ids::{BrokerId, PhysicalOffset, QueueId};
 use crate::protocol::message_id;
 use crate::protocol::properties::{self, key};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name::{
     TRANSACTION_CHECK_MAX_TIME as GIVEN_UP, TRANSACTION_HALF as HALVES, TRANSACTION_OP_HALF as OPERATIONS,
 };
-use crate::store::{Append, NewMessage, Patience, RunLimit};
+use crate::store::{Append, NewMessage};
 
 const COMMIT: &str = "8";
 const ROLLBACK: &str = "12";
@@ -30,12 +31,6 @@ struct Half {
     id: String,
     offset: String,
     physical: PhysicalOffset,
-}
-
-fn bench(lines: &str) -> Bench {
-    let mut bench = Bench::with(lines);
-    bench.create_topic("t");
-    bench
 }
 
 /// Its body is its id.
@@ -100,18 +95,6 @@ fn asked(bench: &mut Bench, millis: i64) -> Vec<Half> {
 
 fn ids(halves: &[Half]) -> String {
     halves.iter().map(|half| half.id.as_str()).collect()
-}
-
-fn messages(bench: &Bench, topic: &str) -> Vec<NewMessage> {
-    let limit = RunLimit { messages: 1_000, bytes: usize::MAX };
-    let run =
-        bench.machine.store.view().read_run(topic, QueueId(0), QueueOffset(0), limit, Patience::MayBlock).unwrap();
-    let records = run.entries.into_iter().filter_map(|entry| entry.record);
-    records.map(|bytes| NewMessage::of_record(&RecordView::parse(&bytes, BodyCrc::Check).unwrap(), &bytes)).collect()
-}
-
-fn bodies(bench: &Bench, topic: &str) -> String {
-    messages(bench, topic).iter().map(|message| String::from_utf8_lossy(&message.body)).collect()
 }
 
 fn position(bench: &Bench) -> Option<i64> {
