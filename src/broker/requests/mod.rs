@@ -8,6 +8,7 @@
 
 mod admin;
 pub mod assignment;
+mod batch;
 mod broker_admin;
 mod cleaning;
 pub mod client;
@@ -25,6 +26,7 @@ pub mod query;
 pub mod recall;
 mod receipt;
 pub mod reply;
+mod resent;
 mod runtime_info;
 pub mod send;
 pub mod send_back;

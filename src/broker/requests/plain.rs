@@ -23,6 +23,7 @@ use crate::broker::requests::check_needs;
 use crate::broker::stats::MessageKind;
 use crate::broker::turn::Turn;
 use crate::broker::unique_ids::UniqueIds;
+use crate::protocol::batch;
 use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
@@ -81,6 +82,9 @@ impl PlainSend {
         }
         let body = command.body.to_bytes();
         let (messages, kind, unique_key) = match header.batch {
+            true if !batch::messages(&body).flatten().all(|message| super::batch::is_plain(message.properties)) => {
+                return None;
+            }
             true => (Prepared::batch(header.topic, body)?, MessageKind::Normal, None),
             false => {
                 let messages = Prepared::single(header.topic, header.flag, given.as_bytes(), body)?;
@@ -123,7 +127,7 @@ impl PlainSend {
 }
 
 fn asks_for_nothing(directives: &Directives<'_>, given: &str) -> bool {
-    let waits = directives.prepares_transaction || directives.timed || directives.delay_level > 0;
+    let waits = super::batch::waits(directives);
     !(waits || directives.has_broker_properties || given.contains(key::PRIORITY) || given.contains(key::LITE_TOPIC))
 }
 

@@ -47,6 +47,8 @@ pub struct Sent {
     pub to: RequestId,
     /// The topic as stored.
     pub topic: Arc<str>,
+    /// The topic of each message, for a batch with delayed messages; otherwise empty.
+    batch_topics: Vec<Arc<str>>,
     /// `message_type` of the metrics.
     pub kind: MessageKind,
     /// The transaction that it begins.
@@ -90,6 +92,9 @@ impl Core {
     ) -> Result<(Append, Sent), Error> {
         let given = header.properties.unwrap_or_default();
         let directives = Directives::of(given);
+        let was_stored = directives.has_broker_properties;
+        let renewed = was_stored.then(|| super::resent::renewed(&self.turn, header, given)).flatten();
+        let (given, directives) = renewed.as_deref().map_or((given, directives), |text| (text, Directives::of(text)));
         let is_half = super::transaction::begins(header, &directives)?;
         let mut asked = if header.queue_id.0 < 0 { self.next_queue(config.write_queue_nums) } else { header.queue_id };
         let mut properties = with_room_for_brokers(&self.turn, given);
@@ -130,7 +135,7 @@ impl Core {
         };
         let slot = if is_timed { timer::hold(&self.turn, &mut message)? } else { None };
         // A broker has accepted it before: a consumer returns it, or an acting slave forwards it.
-        if directives.has_broker_properties || topic_name::is_retry(header.topic) {
+        if was_stored || topic_name::is_retry(header.topic) {
             property_limit::fit(&mut message);
         }
         let recall_handle = slot.and_then(|slot| super::recall::handle(&self.turn, header.topic, slot, &unique_key));
@@ -138,7 +143,7 @@ impl Core {
             is_half.then(|| self.transactions.prepare(&self.turn, header.producer_group, &mut message)).transpose()?;
         let topic = Arc::clone(&message.topic);
         let receipt = Receipt { recall_handle, ..Receipt::new(asked, Some(unique_key)) };
-        let sent = Sent { to, topic, kind, half, receipt, goal };
+        let sent = Sent { to, topic, batch_topics: Vec::new(), kind, half, receipt, goal };
         Ok((Append { messages: smallvec![message] }, sent))
     }
 
@@ -161,10 +166,10 @@ impl Core {
         let queue = if header.queue_id.0 < 0 { self.next_queue(config.write_queue_nums) } else { header.queue_id };
         let body = command.body.to_bytes();
         let sys_flag = sys_flag_of(header.sys_flag, config);
-        let mut messages = SmallVec::new();
+        let mut messages = SmallVec::<[NewMessage; 1]>::new();
         for element in batch::messages(&body) {
             let element = element.map_err(|error| Error::MessageIllegal { reason: error.to_string() })?;
-            messages.push(NewMessage {
+            let mut message = NewMessage {
                 topic: Arc::clone(&topic),
                 queue,
                 flag: element.flag,
@@ -176,14 +181,25 @@ impl Core {
                 prepared_transaction_offset: PhysicalOffset(0),
                 properties: body.slice_ref(element.properties),
                 body: body.slice_ref(element.body),
-            });
+            };
+            super::batch::route(&self.schedule, &self.turn, header, config, &mut message)?;
+            messages.push(message);
         }
         if messages.is_empty() {
             return Err(Error::MessageIllegal { reason: "the batch is empty".to_owned() });
         }
-        let shared = header.properties.unwrap_or_default();
-        let goal = self.leadership.goal(&self.turn, Directives::of(shared).waits_for_store)?;
-        let sent = Sent { to, topic, kind: MessageKind::Normal, half: None, receipt: Receipt::new(queue, None), goal };
+        let shared = Directives::of(header.properties.unwrap_or_default());
+        if super::batch::waits(&shared) {
+            let reason = "a batch as a whole cannot be delayed or be a transaction; set the delay on its messages";
+            return Err(Error::MessageIllegal { reason: reason.to_owned() });
+        }
+        let goal = self.leadership.goal(&self.turn, shared.waits_for_store)?;
+        let batch_topics = match messages.iter().all(|message| message.topic == topic) {
+            true => Vec::new(),
+            false => messages.iter().map(|message| Arc::clone(&message.topic)).collect(),
+        };
+        let receipt = Receipt::new(queue, None);
+        let sent = Sent { to, topic, batch_topics, kind: MessageKind::Normal, half: None, receipt, goal };
         Ok((Append { messages }, sent))
     }
 
@@ -210,7 +226,11 @@ impl Core {
         }
         // As in Java, what goes to a retry or dead letter topic at once has no part in `rocketmq_messages_in_total`.
         let again = topic_name::is_retry(&sent.topic) || topic_name::is_dlq(&sent.topic);
-        self.stats.appended(self.turn.time.steady, &sent.topic, Some(sent.kind).filter(|_| !again), &appended);
+        if sent.batch_topics.is_empty() {
+            self.stats.appended(self.turn.time.steady, &sent.topic, Some(sent.kind).filter(|_| !again), &appended);
+        } else {
+            super::batch::count(&mut self.stats, &self.turn, &sent.topic, &sent.batch_topics, &appended);
+        }
         let (goal, end) = (sent.goal, appended.end);
         let response = sent.receipt.answer(&Whereabouts::new(&self.turn, appended));
         if goal.is_reached_at_once() {

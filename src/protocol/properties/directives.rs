@@ -17,13 +17,37 @@ pub struct Directives<'p> {
     pub waits_for_store: bool,
     /// UNIQ_KEY.
     pub unique_key: Option<&'p str>,
-    /// One of the properties is there that only brokers set, see [`Directives::OF_BROKERS`].
+    /// One of the properties is there that only brokers set, see [`Directives::OF_BROKERS`] and [`Directives::OF_DELIVERIES`].
     pub has_broker_properties: bool,
 }
 
 impl<'p> Directives<'p> {
     /// What a broker sets on every message, or takes away, whatever a client says.
     pub const OF_BROKERS: [&'static str; 4] = [key::POP_CK, key::MSG_REGION, key::TRACE_SWITCH, key::CLUSTER];
+
+    /// What a message collects on its way to a consumer. It describes that delivery, and is stale when the message is sent again.
+    pub const OF_DELIVERIES: [&'static str; 20] = [
+        key::REAL_TOPIC,
+        key::REAL_QUEUE_ID,
+        key::TIMER_OUT_MS,
+        key::TIMER_ENQUEUE_MS,
+        key::TIMER_DEQUEUE_MS,
+        key::TIMER_ROLL_TIMES,
+        key::TIMER_ROLL_LABEL,
+        key::TRANSACTION_ID,
+        key::TRANSACTION_CHECK_TIMES,
+        key::TRANSACTION_PREPARED_QUEUE_OFFSET,
+        key::RETRY_TOPIC,
+        key::ORIGIN_GROUP,
+        key::ORIGIN_QUEUE_ID,
+        key::FIRST_POP_TIME,
+        key::POP_CK_OFFSET,
+        key::INNER_MULTI_QUEUE_OFFSET,
+        key::MIN_OFFSET,
+        key::MAX_OFFSET,
+        key::CONSUME_START_TIMESTAMP,
+        key::CRC32,
+    ];
 
     /// Reads them.
     #[must_use]
@@ -45,7 +69,11 @@ impl<'p> Directives<'p> {
                 key::DELAY_TIME_LEVEL => found.delay_level = value.parse().unwrap_or(0),
                 key::TIMER_DELIVER_MS | key::TIMER_DELAY_SEC | key::TIMER_DELAY_MS => found.timed = true,
                 key::SHARDING_KEY => found.ordered = true,
-                name => found.has_broker_properties |= Directives::OF_BROKERS.contains(&name),
+                key::KEYS | key::TAGS => {}
+                name => {
+                    found.has_broker_properties |=
+                        Directives::OF_BROKERS.contains(&name) || Directives::OF_DELIVERIES.contains(&name);
+                }
             }
         }
         found
@@ -79,7 +107,7 @@ mod tests {
         for name in ["TIMER_DELIVER_MS", "TIMER_DELAY_SEC", "TIMER_DELAY_MS"] {
             check(&format!("{name}\u{1}1"), &Directives { timed: true, ..none });
         }
-        for name in Directives::OF_BROKERS {
+        for name in Directives::OF_BROKERS.into_iter().chain(Directives::OF_DELIVERIES) {
             check(&format!("{name}\u{1}1\u{2}"), &Directives { has_broker_properties: true, ..none });
             check(&format!("{name}\u{1}\u{2}"), &none);
         }

@@ -1,6 +1,7 @@
 //! Requests against a core on a real store: what is answered, what changes, what goes out.
 
 mod admin;
+mod batches;
 mod clients;
 mod dead_letters;
 mod figures;
@@ -9,6 +10,7 @@ mod plain;
 mod pulling;
 mod replicas;
 mod replies;
+mod resending;
 mod sending;
 mod timers;
 mod transactions;

@@ -20,21 +20,22 @@ use crate::protocol::topic_name::{
 };
 use crate::store::{Append, NewMessage};
 
-const COMMIT: &str = "8";
-const ROLLBACK: &str = "12";
-const ROUND: i64 = 30_000;
-const ACTING: &str = "brokerId = 1\nbrokerRole = \"SLAVE\"\nenableSlaveActingMaster = true\nskipPreOnline = true";
+pub(super) const COMMIT: &str = "8";
+pub(super) const ROLLBACK: &str = "12";
+pub(super) const ROUND: i64 = 30_000;
+pub(super) const ACTING: &str =
+    "brokerId = 1\nbrokerRole = \"SLAVE\"\nenableSlaveActingMaster = true\nskipPreOnline = true";
 
 /// What a producer knows of a half message.
 #[derive(Clone, Debug)]
-struct Half {
+pub(super) struct Half {
     id: String,
     offset: String,
-    physical: PhysicalOffset,
+    pub(super) physical: PhysicalOffset,
 }
 
 /// Its body is its id.
-fn prepare(bench: &mut Bench, id: &str, more: &[(&str, &str)]) -> Half {
+pub(super) fn prepare(bench: &mut Bench, id: &str, more: &[(&str, &str)]) -> Half {
     let given =
         properties::from_pairs([("TRAN_MSG", "true"), ("UNIQ_KEY", id)].into_iter().chain(more.iter().copied()));
     let mut send = command(request::SEND_MESSAGE_V2, &send_fields("t", "0", &given), id.to_owned());
@@ -46,7 +47,7 @@ fn prepare(bench: &mut Bench, id: &str, more: &[(&str, &str)]) -> Half {
     Half { id: id.to_owned(), offset: answer.ext.get("queueOffset").unwrap().to_owned(), physical }
 }
 
-fn word(half: &Half, decision: &str, more: &[(&str, &str)]) -> Command {
+pub(super) fn word(half: &Half, decision: &str, more: &[(&str, &str)]) -> Command {
     let physical = half.physical.to_string();
     let fields = [
         ("producerGroup", "p"),
@@ -64,17 +65,17 @@ fn say(bench: &mut Bench, word: Command) -> i32 {
     bench.answer(id).unwrap().code
 }
 
-fn end(bench: &mut Bench, half: &Half, decision: &str) -> i32 {
+pub(super) fn end(bench: &mut Bench, half: &Half, decision: &str) -> i32 {
     say(bench, word(half, decision, &[]))
 }
 
-fn resume(bench: &mut Bench, at: PhysicalOffset) -> i32 {
+pub(super) fn resume(bench: &mut Bench, at: PhysicalOffset) -> i32 {
     let id = message_id::encode(bench.machine.core.turn.store_host(), at);
     bench.ask(request::RESUME_CHECK_HALF_MESSAGE, &[("msgId", &id)], "").code
 }
 
 /// What a producer is asked within so long.
-fn asked(bench: &mut Bench, millis: i64) -> Vec<Half> {
+pub(super) fn asked(bench: &mut Bench, millis: i64) -> Vec<Half> {
     bench.beat(1, "g", &[]);
     bench.pass(millis);
     let check = |action| match action {
@@ -93,7 +94,7 @@ fn asked(bench: &mut Bench, millis: i64) -> Vec<Half> {
     bench.outside.drain(..).filter_map(check).collect()
 }
 
-fn ids(halves: &[Half]) -> String {
+pub(super) fn ids(halves: &[Half]) -> String {
     halves.iter().map(|half| half.id.as_str()).collect()
 }
 
