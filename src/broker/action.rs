@@ -341,6 +341,13 @@ pub enum AfterAppend {
         /// The topic it went to.
         topic: Arc<str>,
     },
+    /// An operator has deleted a topic.
+    Tombstone {
+        /// Who waits.
+        to: RequestId,
+        /// The topic.
+        topic: Arc<str>,
+    },
     /// A producer takes a timer back.
     Recall(super::requests::recall::Recall),
     /// A change of the topics or groups of a DLedger group.

@@ -29,6 +29,7 @@ use super::answers::waiters::Waiters;
 use super::answers::{After, Answer, Answers};
 use super::catalogue::Catalogue;
 use super::catalogue::creations::Creations;
+use super::catalogue::destination::NewTombstones;
 use super::catalogue::groups::Groups;
 use super::catalogue::topics::Topics;
 use super::catalogue::uncommitted::Tables;
@@ -61,6 +62,7 @@ use super::schedule::Schedule;
 use super::schedule::delay::Delays;
 use super::stats::Stats;
 use super::timing::{keep_timers, timer_appended, timers_told};
+use super::tombstone;
 use super::transactions::Transactions;
 use super::turn::Turn;
 use super::unique_ids::UniqueIds;
@@ -181,7 +183,13 @@ impl Core {
         };
         Ok(Core {
             turn: Turn::new(config, view, time),
-            catalogue: Catalogue { topics, groups, tables: Tables::default(), creations: Creations::default() },
+            catalogue: Catalogue {
+                topics,
+                groups,
+                tables: Tables::default(),
+                creations: Creations::default(),
+                tombstones: NewTombstones::default(),
+            },
             clients: Clients::default(),
             pops: Pops::new(loaded.order_info.clone()),
             consumption: Consumption { offsets, modes, ..Consumption::default() },
@@ -313,6 +321,10 @@ impl Core {
             },
             AfterAppend::Timer { topic } => {
                 timer_appended(&mut self.schedule, &mut self.stats, &self.turn, &topic, result)
+            }
+            AfterAppend::Tombstone { to, topic } => {
+                let answer = tombstone::appended(&mut self.catalogue, &self.turn, topic, result);
+                self.answer(to, answer, actions);
             }
             AfterAppend::Recall(recall) => self.answer(recall.to, recall.answer(&self.turn, result), actions),
             AfterAppend::Delayed { level, offset, topic } => match result {

@@ -60,23 +60,18 @@ impl Core {
             if !self.leadership.begins_deliveries(&self.turn) {
                 break;
             }
-            if unit
-                .record
-                .as_ref()
-                .and_then(|record| due_message(&self.catalogue, &self.turn, record))
-                .is_some_and(|due| self.catalogue.is_closed(&self.turn, &due.topic))
-            {
+            let due = unit.record.as_ref().map(|record| due_message(&self.catalogue, &self.turn, record));
+            if matches!(due, Some(Err(Undelivered::NotYet))) {
                 wait = Some(self.turn.time.plus(RETRY_MILLIS));
                 break;
             }
             next = unit.offset + 1;
-            if unit.record.as_ref().is_some_and(|record| is_discarded_retry(&self.catalogue, record)) {
+            let is_discarded = unit.record.as_ref().is_some_and(|record| is_discarded_retry(&self.catalogue, record));
+            if is_discarded || matches!(due, Some(Err(Undelivered::TopicDeleted))) {
                 continue;
             }
             // A message that retention has deleted, or that is no message, cannot be delivered and must not stop the level.
-            let Some(message) =
-                unit.record.as_ref().and_then(|record| due_message(&self.catalogue, &self.turn, record))
-            else {
+            let Some(Ok(message)) = due else {
                 tracing::warn!(broker = %self.turn.identity, level, offset = %unit.offset, "delayed message is gone");
                 if let Some(member) = self.leadership.log.member.as_mut().filter(|_| unit.is_damaged) {
                     member.lacks_message();
@@ -191,21 +186,27 @@ pub(super) fn count_delivery(
     stats.handed_out(turn.time.steady, &schedule.topic, &schedule.group, messages, bytes);
 }
 
-/// The queue that a message was sent to, or another one when consumers do not read that: its topic may have fewer queues now, and a retry
-/// topic need not have as many as its group asks for.
-fn readable_queue(catalogue: &Catalogue, topic: &str, queue: i32) -> QueueId {
-    let queues = catalogue.topics.get(topic).map_or(0, |(_, config)| config.read_queue_nums);
-    QueueId(if queues > 0 { queue.rem_euclid(queues) } else { queue })
+/// Why a waiting message is not delivered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Undelivered {
+    /// The deletion of its topic is not confirmed yet.
+    NotYet,
+    /// Its topic was deleted after it was sent.
+    TopicDeleted,
+    /// It is damaged, or names no destination.
+    Unreadable,
 }
 
 /// The message as it is delivered. Its properties stay as they are, as in Java: DELAY, REAL_TOPIC and REAL_QID too.
-pub(super) fn due_message(catalogue: &Catalogue, turn: &Turn, record: &Bytes) -> Option<NewMessage> {
-    let message = RecordView::parse(record, BodyCrc::Trust).ok()?;
-    let topic = message.property(key::REAL_TOPIC)?;
-    let queue = readable_queue(catalogue, topic, message.property(key::REAL_QUEUE_ID)?.parse().ok()?);
+pub(super) fn due_message(catalogue: &Catalogue, turn: &Turn, record: &Bytes) -> Result<NewMessage, Undelivered> {
+    let message = RecordView::parse(record, BodyCrc::Trust).map_err(|_| Undelivered::Unreadable)?;
+    let queue = message.property(key::REAL_QUEUE_ID).and_then(|queue| queue.parse().ok()).map(QueueId);
+    let (topic, queue) = message.property(key::REAL_TOPIC).zip(queue).ok_or(Undelivered::Unreadable)?;
+    let destination = catalogue.destination(turn, topic, queue, message.physical_offset);
+    let queue = destination.map_err(|_| Undelivered::NotYet)?.ok_or(Undelivered::TopicDeleted)?;
     // A store of Java's may have come from a cluster of another name.
     let is_of_pop = topic.starts_with(topic_name::REVIVE_LOG_PREFIX);
-    Some(NewMessage {
+    Ok(NewMessage {
         topic: if is_of_pop { topic_name::revive_topic(&turn.identity.cluster).into() } else { topic.into() },
         queue,
         flag: message.flag,

@@ -82,6 +82,7 @@ mod survey;
 #[cfg(test)]
 mod testing;
 mod timing;
+mod tombstone;
 pub mod transactions;
 pub mod turn;
 pub mod unique_ids;

@@ -21,6 +21,7 @@ use crate::remoting::ConnectionId;
 use crate::store::{Append, GetStatus, Job, NewMessage, Options, Patience, Progress, Store, View};
 
 use super::action::{Action, ConfigFile, RequestId};
+use super::catalogue::table::Table as _;
 use super::core::{Client, Core, Loaded};
 use super::event::{Event, Pulled};
 use super::lag::Places;
@@ -81,6 +82,14 @@ pub(super) fn broker(root: &Path, lines: &str) -> Arc<Broker> {
     }
 }
 
+fn open(config: Arc<Broker>, disk: &Arc<dyn Disk>, loaded: &Loaded, now: Now) -> Machine {
+    let timers = Some(config.timers.clone()).filter(|timers| timers.enabled);
+    let options = Options { timers, ..Options::new(config.store.clone(), config.delay_levels.clone()) };
+    let store = Store::open(options, Arc::clone(disk), now, &Progress::default()).unwrap();
+    let core = Core::new(config, store.view(), loaded, now, 7).unwrap();
+    Machine::new(store, core)
+}
+
 /// The client with this connection.
 pub(super) fn client(connection: u64) -> Client {
     let port = 40_000 + u16::try_from(connection).unwrap();
@@ -113,12 +122,8 @@ impl Bench {
         let folder = tempfile::tempdir().unwrap();
         let config = broker(folder.path(), lines);
         let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
-        let timers = Some(config.timers.clone()).filter(|timers| timers.enabled);
-        let options = Options { timers, ..Options::new(config.store.clone(), config.delay_levels.clone()) };
-        let store = Store::open(options, Arc::clone(&disk), STARTED, &Progress::default()).unwrap();
-        let core = Core::new(config, store.view(), &Loaded::default(), STARTED, 7).unwrap();
         let mut bench = Bench {
-            machine: Machine::new(store, core),
+            machine: open(config, &disk, &Loaded::default(), STARTED),
             now: STARTED,
             replies: Vec::new(),
             outside: Vec::new(),
@@ -135,6 +140,18 @@ impl Bench {
         bench.settle();
         bench.outside.clear();
         bench.written.clear();
+        bench
+    }
+
+    /// Opens the store again after a crash of the process. Only the log and the topics are left.
+    pub(super) fn reopen(self) -> Bench {
+        let Bench { machine: Machine { core, store, .. }, .. } = self;
+        let config = Arc::clone(&core.turn.config);
+        let loaded = Loaded { topics: Some(core.catalogue.topics.to_json()), ..Loaded::default() };
+        drop((core, store));
+        let machine = open(config, &self.disk, &loaded, self.now);
+        let mut bench = Bench { machine, inputs: Inputs::default(), jobs: Vec::new(), ..self };
+        bench.settle();
         bench
     }
 

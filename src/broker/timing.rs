@@ -8,7 +8,7 @@ use smallvec::smallvec;
 use super::action::{Action, AfterAppend, AfterCall, AfterEscape};
 use super::catalogue::Catalogue;
 use super::core::Core;
-use super::delivery::{due_message, escape};
+use super::delivery::{Undelivered, due_message, escape};
 use super::error::Error;
 use super::leadership::Leadership;
 use super::property_limit;
@@ -40,13 +40,14 @@ impl Core {
             }
         }
         let messages: Vec<_> =
-            due.timers.iter().filter_map(|timer| timer_message(&self.catalogue, &self.turn, timer)).collect();
+            due.timers.iter().map(|timer| timer_message(&self.catalogue, &self.turn, timer)).collect();
         // A disk that is too full takes them only when that frees a file.
         let has_room =
             due.delivery == Delivery::Escape || self.turn.view.has_room() || self.turn.view.expiring().is_some();
-        if !has_room || messages.iter().any(|message| self.catalogue.is_closed(&self.turn, &message.topic)) {
+        if !has_room || messages.iter().any(|message| matches!(message, Err(Undelivered::NotYet))) {
             return self.schedule.timers.pause(self.turn.time.steady);
         }
+        let messages: Vec<_> = messages.into_iter().flatten().collect();
         if due.delivery == Delivery::Escape {
             return self.schedule.timers.escape(messages, due.progress);
         }
@@ -128,13 +129,20 @@ pub(super) fn timer_appended(
 }
 
 /// The message as it is delivered, or appended to wait on.
-fn timer_message(catalogue: &Catalogue, turn: &Turn, timer: &DueTimer) -> Option<NewMessage> {
-    let record = RecordView::parse(&timer.record, BodyCrc::Trust).ok()?;
-    let message =
-        due_message(catalogue, turn, &timer.record).filter(|message| !topic_name::is_forbidden_to_send(&message.topic));
-    let Some(mut message) = message.filter(|message| *message.topic != *topic_name::WHEEL_TIMER) else {
-        tracing::warn!(broker = %turn.identity, position = %record.physical_offset, "a timer names no topic to go to");
-        return None;
+fn timer_message(catalogue: &Catalogue, turn: &Turn, timer: &DueTimer) -> Result<NewMessage, Undelivered> {
+    let record = RecordView::parse(&timer.record, BodyCrc::Trust).map_err(|_| Undelivered::Unreadable)?;
+    let is_allowed = |topic: &str| !topic_name::is_forbidden_to_send(topic) && topic != topic_name::WHEEL_TIMER;
+    let mut message = match due_message(catalogue, turn, &timer.record) {
+        Ok(message) if is_allowed(&message.topic) => message,
+        // A recall stays in force until its slot is over, whatever happens to its topic.
+        Err(Undelivered::TopicDeleted) if timer.waits_on && record.property(key::TIMER_DEL_UNIQKEY).is_some() => {
+            NewMessage::of_record(&record, &timer.record)
+        }
+        Err(reason @ (Undelivered::NotYet | Undelivered::TopicDeleted)) => return Err(reason),
+        Ok(_) | Err(Undelivered::Unreadable) => {
+            tracing::warn!(broker = %turn.identity, position = %record.physical_offset, "a timer names no topic to go to");
+            return Err(Undelivered::Unreadable);
+        }
     };
     message.prepared_transaction_offset = timers::origin(record.physical_offset);
     if timer.waits_on {
@@ -145,7 +153,7 @@ fn timer_message(catalogue: &Catalogue, turn: &Turn, timer: &DueTimer) -> Option
         }
         property_limit::fit(&mut message);
     }
-    Some(message)
+    Ok(message)
 }
 
 /// The properties with the times at which the timer came and went, as Java adds them; none when they are not UTF-8.

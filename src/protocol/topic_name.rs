@@ -64,6 +64,8 @@ pub const DLEDGER_EPOCH: &str = "rmq_sys_dledger_epoch";
 pub const DLEDGER_TABLES: &str = "rmq_sys_dledger_tables";
 /// Consumer offsets of a DLedger group. Not in the table of topics either; releases that do not know it pass it over.
 pub const DLEDGER_OFFSETS: &str = "rmq_sys_dledger_offsets";
+/// One message for each deletion of a topic. Not in the table of topics; Java and older releases pass it over.
+pub const TOPIC_TOMBSTONES: &str = "rmq_sys_topic_tombstones";
 /// Replies to requests, after the cluster and an underscore.
 pub const REPLY_SUFFIX: &str = "REPLY_TOPIC";
 
@@ -82,7 +84,8 @@ const SYSTEM: [&str; 12] = [
     ROCKSDB_OFFSET,
 ];
 
-const NOT_TO_SEND: [&str; 12] = [
+const NOT_TO_SEND: [&str; 13] = [
+    TOPIC_TOMBSTONES,
     TIMER_PROGRESS,
     SCHEDULE,
     TRANSACTION_HALF,

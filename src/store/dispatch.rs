@@ -137,7 +137,10 @@ impl Digest {
     /// None for a message of which dispatch has to know more.
     pub(super) fn of(topic: &str, properties: &[u8]) -> Option<Digest> {
         let labels = Labels::of(properties);
-        let is_special = matches!(topic, SCHEDULE_TOPIC | topic_name::DLEDGER_TABLES | topic_name::DLEDGER_OFFSETS);
+        let is_special = matches!(
+            topic,
+            SCHEDULE_TOPIC | topic_name::DLEDGER_TABLES | topic_name::DLEDGER_OFFSETS | topic_name::TOPIC_TOMBSTONES
+        );
         let is_plain = !is_special && lite::named(topic, properties).is_none();
         let tags_code = java_hash::tags_code(labels.tags);
         is_plain.then(|| Digest { tags_code, key_hashes: key_hashes(topic, &labels).collect() })

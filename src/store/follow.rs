@@ -21,6 +21,7 @@ use super::record::{self, Found};
 use super::shared::Shared;
 use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::protocol::record::{BodyCrc, RecordView};
+use crate::protocol::topic_name;
 
 /// Bytes of the log kept for dispatch. With SYNC_FLUSH they wait for the sync; at 200 MB/s this is 40 ms of them.
 const CHUNK_BYTES_MAX: usize = 8 << 20;
@@ -205,6 +206,9 @@ impl Follow {
                         let queue = self.known_queue(position);
                         let dispatched = dispatch::dispatch(shared, &record, numbers.of(position), queue);
                         news.add(dispatched.map_err(Stuck::Gap)?);
+                    }
+                    if record.topic == topic_name::TOPIC_TOMBSTONES {
+                        shared.tombstones.add(&record, shared.log.first());
                     }
                     if dispatch::is_change(shared, &record) {
                         news.change(shared, &record, bytes.slice(..record.bytes.len()));

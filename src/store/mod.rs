@@ -76,6 +76,7 @@ mod tail;
 mod time_search;
 pub mod timers;
 mod told;
+mod tombstones;
 mod upkeep;
 mod view;
 mod walk;

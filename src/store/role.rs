@@ -120,6 +120,7 @@ impl Store {
         let from = numbered.end;
         numbered.assign(&self.shared);
         self.shared.queues.end_as_told(true);
+        self.shared.tombstones.inherit(from);
         self.tail_changes = numbered.changes;
         self.role = Role::Leading { from };
     }

@@ -16,6 +16,7 @@ use super::options::Options;
 use super::retention::Disks;
 use super::timers::Published;
 use super::told::Told;
+use super::tombstones::Tombstones;
 use crate::config::StoreOptions;
 use crate::env::{Disk, DiskSpace, Volume};
 use crate::protocol::ids::{Millis, PhysicalOffset};
@@ -36,6 +37,7 @@ pub(super) struct Shared {
     pub(super) timers: Published,
     /// Topics of which the log has messages that are gone.
     pub(super) deletions: Deletions,
+    pub(super) tombstones: Tombstones,
     /// Copies of the owner's positions, for reports.
     pub(super) flushed: AtomicI64,
     pub(super) dispatched: AtomicI64,
@@ -78,6 +80,7 @@ impl Shared {
             index,
             timers: Published::default(),
             deletions,
+            tombstones: Tombstones::default(),
             flushed: AtomicI64::new(end),
             dispatched: AtomicI64::new(end),
             inherited: AtomicI64::new(end),
@@ -127,6 +130,7 @@ impl Shared {
         self.flushed.fetch_min(end.0, Ordering::AcqRel);
         self.dispatched.fetch_min(end.0, Ordering::AcqRel);
         self.deletions.cut_back(end);
+        self.tombstones.cut_back(end);
     }
 
     /// Recovery found the end of the log, and has dispatched so much of it.

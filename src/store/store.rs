@@ -91,6 +91,7 @@ impl Store {
         let (unsynced_files, unsynced_index) = (recovered.unsynced_files, recovered.unsynced_index);
         shared.newest_time.store(newest_time.0, Ordering::Relaxed);
         shared.deletions.cut_back(end);
+        shared.tombstones.inherit(end);
         // Java keeps no such file, and the disk may have been full.
         shared.queues.told.look_for_expired(&shared.queues.all());
         shared.queues.end_as_told(true);

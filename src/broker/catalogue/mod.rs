@@ -5,11 +5,13 @@
 //! journal.rs             changes that a DLedger group has not committed yet
 //! uncommitted.rs         where in the log those changes are, and what no file has of them
 //! lookup.rs              as requests look for them, and are refused      creations.rs how long administrators wait for a change
+//! destination.rs         where a waiting message goes after its topic has changed
 //! ```
 //!
 //! Must not know: clients, offsets, delay levels, who leads, who waits for an answer.
 
 pub mod creations;
+pub mod destination;
 pub mod groups;
 pub mod journal;
 pub mod lookup;
@@ -18,6 +20,7 @@ pub mod topics;
 pub mod uncommitted;
 
 use creations::Creations;
+use destination::NewTombstones;
 use groups::Groups;
 use topics::Topics;
 use uncommitted::Tables;
@@ -33,4 +36,6 @@ pub struct Catalogue {
     pub tables: Tables,
     /// Changes that administrators have asked for.
     pub creations: Creations,
+    /// Deletions of topics on their way through the log.
+    pub tombstones: NewTombstones,
 }

@@ -120,7 +120,8 @@ pub fn release(core: &mut Core, actions: &mut Vec<Action>) {
 /// The records of POP end at `journal_end`. Those with the offsets of a DLedger group may be anywhere in the log.
 fn answer_when_safe(core: &mut Core, held: Held, journal_end: PhysicalOffset, actions: &mut Vec<Action>) {
     let (mut goal, log_end) = (goal(core), core.turn.view.log_range().1);
-    let needed = if core.leadership.in_group().is_some() { log_end } else { journal_end };
+    let own_end = journal_end.max(core.catalogue.tombstones.end().min(log_end));
+    let needed = if core.leadership.in_group().is_some() { log_end } else { own_end };
     // Also with ASYNC_FLUSH, because the tables are on disk already.
     if !goal.commit && core.turn.view.flushed() < needed {
         goal.flush = true;

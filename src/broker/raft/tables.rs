@@ -41,6 +41,7 @@ use crate::broker::core::Core;
 use crate::broker::error::Error;
 use crate::broker::leadership::Leadership;
 use crate::broker::raft::offsets::{apply_offsets, hold_dispatched, offsets_held};
+use crate::broker::tombstone;
 use crate::broker::turn::Turn;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
@@ -222,8 +223,9 @@ pub(in crate::broker) fn write_changes(
                 catalogue.tables.disowned.insert(Arc::clone(topic));
             }
         }
+        let mut messages = Append { messages: smallvec![change.to_message(now, host, body)] };
+        messages.messages.extend(gone.as_ref().and_then(|topic| tombstone::message(turn, topic)));
         catalogue.tables.pending.push_back(Pending { number, is_topic: index < topic_count, gone, at: None });
-        let messages = Append { messages: smallvec![change.to_message(now, host, body)] };
         let answers = if index == last { answers.take().unwrap_or_default() } else { Vec::new() };
         records.push(Action::Append { messages, then: AfterAppend::Table { number, answers } });
     }

@@ -37,7 +37,7 @@ impl Core {
             admin_answers::expect(self, to)?;
         }
         match command.code {
-            request::DELETE_TOPIC_IN_BROKER => self.delete_topic(now, command, actions),
+            request::DELETE_TOPIC_IN_BROKER => self.delete_topic(now, to, command, actions),
             request::DELETE_SUBSCRIPTIONGROUP => Ok(group_admin::delete_group(self, command, actions)?.into()),
             request::CLONE_GROUP_OFFSET => Ok(group_admin::clone_group_offset(self, command)?.into()),
             request::UPDATE_BROKER_CONFIG => self.update_config(now, to, client, command, actions),

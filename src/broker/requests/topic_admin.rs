@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::Outcome;
-use crate::broker::action::{Action, ConfigFile};
+use crate::broker::action::{Action, ConfigFile, RequestId};
 use crate::broker::answers::Answer;
 use crate::broker::catalogue::Catalogue;
 use crate::broker::catalogue::topics::TOPICS_MAX;
@@ -13,6 +13,7 @@ use crate::broker::core::Core;
 use crate::broker::error::Error;
 use crate::broker::requests::pull::nothing_new;
 use crate::broker::retry_topics::RetryTopics;
+use crate::broker::tombstone;
 use crate::broker::turn::Turn;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::group::{GroupList, QuerySubscription};
@@ -46,6 +47,7 @@ impl Core {
     pub(super) fn delete_topic(
         &mut self,
         now: Millis,
+        to: RequestId,
         command: &Command,
         actions: &mut Vec<Action>,
     ) -> Result<Outcome, Error> {
@@ -56,7 +58,12 @@ impl Core {
         check_no_system_topic(&self.catalogue, name)?;
         self.catalogue.check_open(&self.turn, name)?;
         let topics = RetryTopics::of(self).deleting_topic(&name.into());
+        let needs_tombstone = self.leadership.log.member.is_none() && topics.iter().any(|topic| **topic == *name);
         remove_topics(self, now, topics, actions);
+        if needs_tombstone && let Some(append) = tombstone::append(&mut self.catalogue, &self.turn, to, name) {
+            actions.push(append);
+            return Ok(Outcome::Later);
+        }
         Ok(Answer::changed(ConfigFile::Topics, ok()).into())
     }
 

@@ -65,13 +65,18 @@ pub(super) fn handle(
         (header.commit_log_offset, Some(end))
     };
     let request = Request { to, is_awaited: !command.is_oneway(), physical, end };
-    super::later(transactions.request(turn, request, &|topic| catalogue.check_open(turn, topic), actions))
+    super::later(transactions.request(
+        turn,
+        request,
+        &|topic, queue, at| catalogue.destination(turn, topic, queue, at),
+        actions,
+    ))
 }
 
 /// A read has ended.
 pub(in crate::broker) fn found(core: &mut Core, found: Found, actions: &mut Vec<Action>) {
     let Core { transactions, catalogue, turn, .. } = core;
-    transactions.found(turn, found, &|topic| catalogue.check_open(turn, topic), actions);
+    transactions.found(turn, found, &|topic, queue, at| catalogue.destination(turn, topic, queue, at), actions);
 }
 
 /// An append has ended; whoever waits for it is answered when it is as safe as a message.

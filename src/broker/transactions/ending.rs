@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use super::forms::{Fingerprint, Pending};
+use super::forms::{Fingerprint, Given, Pending};
 use super::reads::{Fate, Place, Stored, Wanted};
 use super::table::Half;
-use super::{CheckOpen, Duty, Step, Transactions, Written};
+use super::{Destination, Duty, Step, Transactions, Written};
 use crate::broker::action::{Action, RequestId};
 use crate::broker::error::Error;
 use crate::broker::turn::Turn;
@@ -17,6 +17,8 @@ use crate::protocol::topic_name;
 const PARKED_MAX: usize = 512;
 /// Commits that are remembered until the index has them.
 const COMMITTED_MAX: usize = 4_096;
+
+const TOPIC_DELETED: Error = Error::TransactionClosed { why: "its topic was deleted" };
 
 /// What a producer wants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,14 +72,14 @@ impl Transactions {
         &mut self,
         turn: &Turn,
         request: Request,
-        check_open: CheckOpen<'_>,
+        destination: Destination<'_>,
         actions: &mut Vec<Action>,
     ) -> Result<(), Error> {
         let open = request.end.as_ref().and_then(|end| self.open_at(end.offset, request.physical));
         let kept = open.and_then(|offset| self.table.take_kept(offset));
         if let (Some(end), Some(half)) = (&request.end, kept) {
-            check_end(turn, end, &half, check_open)?;
-            self.end(turn, (&request, end), *half, (open, None), actions);
+            check_end(turn, end, &half)?;
+            self.end(turn, (&request, end), *half, (open, None), destination, actions)?;
         } else {
             actions.push(self.read_named(request));
         }
@@ -119,11 +121,11 @@ impl Transactions {
         turn: &Turn,
         request: &Request,
         stored: Result<Option<Box<Stored>>, String>,
-        check_open: CheckOpen<'_>,
+        destination: Destination<'_>,
         actions: &mut Vec<Action>,
     ) {
         let outcome = match stored {
-            Ok(Some(stored)) => self.decide(turn, request, *stored, check_open, actions),
+            Ok(Some(stored)) => self.decide(turn, request, *stored, destination, actions),
             Ok(None) => {
                 Err(wrong(&format!("Find prepared transaction message failed, none is at {}", request.physical)))
             }
@@ -140,7 +142,7 @@ impl Transactions {
         turn: &Turn,
         request: &Request,
         stored: Stored,
-        check_open: CheckOpen<'_>,
+        destination: Destination<'_>,
         actions: &mut Vec<Action>,
     ) -> Result<(), Error> {
         let Stored { offset, message, fingerprint, fate } = stored;
@@ -153,6 +155,8 @@ impl Transactions {
             if is_committed {
                 return Err(Error::TransactionClosed { why: "it is committed" });
             }
+            let given = Given::of(&message.properties);
+            destination(given.topic, given.queue(), request.physical)?.ok_or(TOPIC_DELETED)?;
             let copy = self.forms.copy(turn, message, 0);
             let step = Step::Copy { copy: Box::new(copy.clone()), fingerprint, asks: false };
             let ends = open.and_then(|offset| self.table.remove(offset));
@@ -163,7 +167,7 @@ impl Transactions {
             return Err(wrong("The transaction state table offset wrong"));
         }
         let half = Pending::of(turn, message);
-        check_end(turn, end, &half, check_open)?;
+        check_end(turn, end, &half)?;
         match (end.decision, is_committed, open) {
             (Decision::Rollback, true, _) => return Err(Error::TransactionClosed { why: "it is committed" }),
             (Decision::Commit, false, None) if fate != Fate::GivenUp => {
@@ -174,7 +178,7 @@ impl Transactions {
                 let operation = self.forms.operation(turn, &[offset]);
                 self.write(turn, Some(operation), request.written(None, Step::Mark), actions);
             }
-            (_, false, _) => self.end(turn, (request, end), half, (open, Some(fingerprint)), actions),
+            (_, false, _) => self.end(turn, (request, end), half, (open, Some(fingerprint)), destination, actions)?,
         }
         Ok(())
     }
@@ -184,10 +188,15 @@ impl Transactions {
         &mut self,
         turn: &Turn,
         (request, end): (&Request, &End),
-        half: Pending,
+        mut half: Pending,
         (open, fingerprint): (Option<QueueOffset>, Option<Fingerprint>),
+        destination: Destination<'_>,
         actions: &mut Vec<Action>,
-    ) {
+    ) -> Result<(), Error> {
+        if end.decision == Decision::Commit {
+            let message = &mut half.message;
+            message.queue = destination(&message.topic, message.queue, request.physical)?.ok_or(TOPIC_DELETED)?;
+        }
         let ends = open.and_then(|offset| self.table.remove(offset));
         let (message, step) = match end.decision {
             Decision::Rollback => (None, Step::Rollback),
@@ -202,11 +211,12 @@ impl Transactions {
             }
         };
         self.write(turn, message, request.written(ends, step), actions);
+        Ok(())
     }
 }
 
 /// Whether the word fits the half message.
-fn check_end(turn: &Turn, end: &End, half: &Pending, check_open: CheckOpen<'_>) -> Result<(), Error> {
+fn check_end(turn: &Turn, end: &End, half: &Pending) -> Result<(), Error> {
     if half.group != end.group {
         return Err(wrong("The producer group wrong"));
     }
@@ -219,7 +229,7 @@ fn check_end(turn: &Turn, end: &End, half: &Pending, check_open: CheckOpen<'_>) 
     if !end.answers_check && half.immunity_millis.is_some_and(is_over) {
         return Err(Error::TransactionClosed { why: "its immunity is over, the answer to a check decides" });
     }
-    check_open(&half.message.topic)
+    Ok(())
 }
 
 fn wrong(reason: &str) -> Error {

@@ -6,6 +6,7 @@
 //!   a round   |     |
 //!  (rounds.rs)+-----+ a copy, and the producer group is asked                  + operation
 //!             +-----> asked too often: TRANS_CHECK_MAX_TIME_TOPIC, until 323   + operation
+//!             +-----> its topic was deleted:                                    operation
 //!             '-----> at an acting slave: another master takes it over
 //! ```
 //!
@@ -31,7 +32,7 @@ use std::sync::Arc;
 use crate::broker::action::{Action, AfterAppend, RequestId};
 use crate::broker::error::Error;
 use crate::broker::turn::Turn;
-use crate::protocol::ids::{Millis, Moment, PhysicalOffset, QueueOffset};
+use crate::protocol::ids::{Millis, Moment, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::properties::key;
 use crate::store::{Append, Appended, NewMessage};
 
@@ -243,15 +244,15 @@ impl Transactions {
         };
     }
 
-    /// A read has ended. `check_open` refuses topics that cannot take a message now.
-    pub fn found(&mut self, turn: &Turn, found: Found, check_open: CheckOpen<'_>, actions: &mut Vec<Action>) {
+    /// A read has ended.
+    pub fn found(&mut self, turn: &Turn, found: Found, destination: Destination<'_>, actions: &mut Vec<Action>) {
         let is_current = found.generation == self.generation;
         match found.what {
             reads::What::Named(request, _) if !is_current || !self.is_complete() => self.park(*request, actions),
-            reads::What::Named(request, half) => self.named_read(turn, &request, half, check_open, actions),
+            reads::What::Named(request, half) => self.named_read(turn, &request, half, destination, actions),
             _ if !is_current => {}
             reads::What::Log(piece) => self.replayed(turn, piece, actions),
-            reads::What::Due(halves) => self.due_read(turn, halves, actions),
+            reads::What::Due(halves) => self.due_read(turn, halves, destination, actions),
         }
     }
 
@@ -277,8 +278,9 @@ impl Transactions {
     }
 }
 
-/// Refuses a topic whose deletion is not through.
-pub type CheckOpen<'a> = &'a dyn Fn(&str) -> Result<(), Error>;
+/// Given a topic, a queue and the position of a half message: the queue for its commit, none if the topic was deleted since, or an error while that is
+/// not known.
+pub type Destination<'a> = &'a dyn Fn(&str, QueueId, PhysicalOffset) -> Result<Option<QueueId>, Error>;
 
 /// How long rounds leave a new half message alone. A longer immunity only keeps them from asking.
 fn quiet_millis(turn: &Turn, immunity: Option<i64>) -> i64 {

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use super::forms::{self, Given, Pending};
 use super::reads::{DueHalves, Fate, Place, Stored, Wanted};
 use super::table::Half;
-use super::{Duty, Step, Transactions, Written};
+use super::{Destination, Duty, Step, Transactions, Written};
 use crate::broker::action::{Action, AfterEscape};
 use crate::broker::turn::Turn;
 use crate::protocol::command::Command;
@@ -140,7 +140,13 @@ impl Transactions {
         }
     }
 
-    pub(super) fn due_read(&mut self, turn: &Turn, halves: Result<DueHalves, String>, actions: &mut Vec<Action>) {
+    pub(super) fn due_read(
+        &mut self,
+        turn: &Turn,
+        halves: Result<DueHalves, String>,
+        destination: Destination<'_>,
+        actions: &mut Vec<Action>,
+    ) {
         self.rounds.awaited -= 1;
         let halves = match halves {
             Ok(halves) => halves,
@@ -157,7 +163,18 @@ impl Transactions {
             if stored.is_none() && self.table.get(offset).is_some() {
                 tracing::error!(broker = %turn.identity, %offset, "the half message of an open transaction is gone");
             }
-            match (self.duty, stored.filter(|stored| stored.fate != Fate::Committed)) {
+            let stored = stored.filter(|stored| stored.fate != Fate::Committed);
+            let queue = stored.as_ref().zip(self.table.get(offset)).map(|(stored, half)| {
+                destination(&half.topic, Given::of(&stored.message.properties).queue(), half.physical)
+            });
+            let stored = match queue {
+                Some(Ok(Some(_))) => stored,
+                Some(Ok(None)) | None => None,
+                // A copy would stand after the tombstone of its topic, and escape the deletion.
+                Some(Err(_)) if self.duty == Duty::Leads => continue,
+                Some(Err(_)) => return self.rounds.finish(turn),
+            };
+            match (self.duty, stored) {
                 (Duty::Acts, Some(stored)) => self.hand_over(turn, stored, actions),
                 (Duty::Acts, None) => self.forget(offset),
                 (_, stored) => self.renew(turn, offset, stored, actions),

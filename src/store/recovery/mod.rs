@@ -30,6 +30,7 @@ use super::options::Options;
 use super::owner::claim;
 use super::reserve;
 use super::store::Store;
+use super::tombstones::Tombstones;
 use crate::env::{Disk, LockGuard};
 use crate::protocol::ids::Now;
 
@@ -136,8 +137,10 @@ impl Store {
             }
         }
         super::timers::cut_back(&recovered.shared, disk.as_ref(), recovered.end)?;
+        let store = Store::new(recovered, device, lock, now.steady);
+        Tombstones::load(&store.view())?;
         progress.enter(Phase::Done);
-        Ok(Store::new(recovered, device, lock, now.steady))
+        Ok(store)
     }
 }
 

@@ -50,3 +50,18 @@ pub(super) fn property<'m>(message: &'m NewMessage, name: &str) -> Option<&'m st
 pub(super) fn wait(bench: &mut Bench, seconds: i64) {
     (0..2 * seconds).for_each(|_| bench.pass(500));
 }
+
+/// Makes retention delete the first file of the log, so that what waits in it is copied forward. Takes at most 90 s.
+#[expect(clippy::disallowed_methods, reason = "the test makes a file old")]
+pub(super) fn expire_first_file(bench: &mut Bench) {
+    while bench.machine.store.written().0 < 1_100_000 {
+        bench.produce("filler", 0, &"x".repeat(2_000), "");
+    }
+    let file = bench.machine.core.turn.config.store.commit_log.join("00000000000000000000");
+    std::fs::File::open(&file).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+    for _ in 0..90 {
+        bench.ask(request::DELETE_EXPIRED_COMMITLOG, &[], "");
+        bench.pass(1_000);
+    }
+    assert!(!file.exists());
+}

@@ -13,4 +13,5 @@ mod replies;
 mod resending;
 mod sending;
 mod timers;
+mod topic_changes;
 mod transactions;

@@ -29,8 +29,8 @@ pub(super) const ACTING: &str =
 /// What a producer knows of a half message.
 #[derive(Clone, Debug)]
 pub(super) struct Half {
-    id: String,
-    offset: String,
+    pub(super) id: String,
+    pub(super) offset: String,
     pub(super) physical: PhysicalOffset,
 }
 

@@ -1,0 +1,141 @@
+//! Deleting a topic or reducing its queues applies to its timers, delayed messages and open transactions.
+
+use super::messages::{bench, bodies, expire_first_file, send, update_topic, wait};
+use super::transactions::{ACTING, COMMIT, Half, ROUND, asked, end, ids, prepare, resume, word};
+use crate::broker::action::Action;
+use crate::broker::event::Event;
+use crate::broker::group::Members;
+use crate::broker::testing::{Bench, command, send_fields};
+use crate::config::Role;
+use crate::protocol::codes::{request, response};
+use crate::protocol::command::Command;
+use crate::protocol::ids::{BrokerId, PhysicalOffset};
+use crate::protocol::properties::key;
+use crate::store::Patience;
+
+fn deletion() -> Command {
+    command(request::DELETE_TOPIC_IN_BROKER, &[("topic", "t")], "")
+}
+
+fn recreate(bench: &mut Bench) {
+    let id = bench.send(deletion());
+    assert_eq!(bench.answer(id).unwrap().code, 0);
+    bench.create_topic("t");
+}
+
+/// Sends a delayed message (5 s), a timer (6 s) and a half message with the three characters of `names`.
+fn send_waiting(bench: &mut Bench, names: &str) -> Half {
+    send(bench, "t", &names[..1], &[("DELAY", "2")]);
+    send(bench, "t", &names[1..2], &[(key::TIMER_DELAY_SEC, "6")]);
+    prepare(bench, &names[2..], &[])
+}
+
+/// A slave that has copied the log of `master`.
+fn slave_of(master: &Bench) -> Bench {
+    let (mut slave, mut at) = (Bench::with(ACTING), PhysicalOffset(0));
+    slave.machine.store.follow_master();
+    while let Some(record) = master.machine.store.view().record_at(at, Patience::MayBlock).unwrap() {
+        at = slave.machine.store.append_raw(at, record, slave.now.wall).unwrap();
+    }
+    slave.pass(0);
+    slave
+}
+
+#[test]
+fn a_commit_reaches_a_queue_that_is_still_read() {
+    for restarts in [false, true] {
+        let mut bench = bench("");
+        let answer = bench.produce("t", 1, "a", "TRAN_MSG\u{1}true\u{2}UNIQ_KEY\u{1}a");
+        assert_eq!(answer.code, 0);
+        update_topic(&mut bench, "t", &[("readQueueNums", "1"), ("writeQueueNums", "1")]);
+        if restarts {
+            bench = bench.reopen();
+        }
+        let half = Half { id: "a".to_owned(), offset: "0".to_owned(), physical: PhysicalOffset(0) };
+        assert_eq!((end(&mut bench, &half, COMMIT), bodies(&bench, "t")), (0, "a".to_owned()));
+    }
+}
+
+#[test]
+fn a_recreated_topic_gets_nothing_that_waited_for_its_predecessor() {
+    let promoted: fn(Bench) -> Bench = |master| {
+        let mut slave = slave_of(&master);
+        assert!(slave.machine.store.lead());
+        slave.machine.core.turn.becomes(Role::AsyncMaster, BrokerId::MASTER);
+        slave.pass(0);
+        slave
+    };
+    for (name, successor) in
+        [("same", (|bench| bench) as fn(_) -> _), ("restarted", Bench::reopen), ("promoted", promoted)]
+    {
+        let mut master = bench("");
+        let old = send_waiting(&mut master, "abc");
+        recreate(&mut master);
+        let new = send_waiting(&mut master, "xyz");
+        let mut bench = successor(master);
+        wait(&mut bench, 7);
+        assert_eq!([end(&mut bench, &old, COMMIT), resume(&mut bench, old.physical)], [604, 604], "{name}");
+        assert_eq!(ids(&asked(&mut bench, ROUND)), "z", "{name}");
+        assert_eq!([&old, &new].map(|half| end(&mut bench, half, COMMIT)), [604, 0], "{name}");
+        assert_eq!(bodies(&bench, "t"), "xyz", "{name}");
+        assert_eq!(bench.snapshot().transactions[0].1.open, 0, "{name}");
+    }
+}
+
+#[test]
+fn an_acting_slave_forwards_nothing_of_a_deleted_topic() {
+    let mut master = bench("");
+    send_waiting(&mut master, "abc");
+    recreate(&mut master);
+    send_waiting(&mut master, "xyz");
+    let mut slave = slave_of(&master);
+    slave.event(Event::Members(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
+    let mut forwarded = Vec::new();
+    for _ in 0..40 {
+        slave.pass(1_000);
+        for action in std::mem::take(&mut slave.outside) {
+            if let Action::Escape { message, then, .. } = action {
+                forwarded.extend(message.body);
+                slave.event(Event::Escaped { then, result: Ok(()) });
+            }
+        }
+    }
+    assert_eq!(forwarded, b"xyz");
+}
+
+#[test]
+fn retention_does_not_copy_a_deleted_message_past_its_tombstone() {
+    let mut bench = bench("transactionCheckInterval = 100000");
+    for names in ["ab", "yz"] {
+        recreate(&mut bench);
+        send(&mut bench, "t", &names[..1], &[(key::TIMER_DELAY_SEC, "95")]);
+        prepare(&mut bench, &names[1..], &[]);
+    }
+    expire_first_file(&mut bench);
+    assert_eq!((ids(&asked(&mut bench, 10_000)), bodies(&bench, "t")), ("z".to_owned(), "y".to_owned()));
+}
+
+#[test]
+fn a_deletion_covers_the_rest_of_its_turn_and_is_answered_after_the_fsync() {
+    let mut bench = bench("flushDiskType = \"SYNC_FLUSH\"");
+    let half = send_waiting(&mut bench, "abc");
+    bench.jobs_run = false;
+    let timer = command(request::SEND_MESSAGE_V2, &send_fields("t", "0", "TIMER_DELAY_SEC\u{1}1"), "d");
+    bench.send_together(&[timer, deletion(), word(&half, COMMIT, &[])], true);
+    let codes = |bench: &mut Bench| bench.replies.drain(..).map(|(_, answer)| answer.code).collect::<Vec<_>>();
+    assert_eq!(codes(&mut bench), [response::SYSTEM_BUSY]);
+    bench.jobs_run = true;
+    bench.pass(0);
+    assert_eq!(codes(&mut bench), [0, 0]);
+    bench.create_topic("t");
+    wait(&mut bench, 7);
+    assert_eq!(bodies(&bench, "t"), "");
+}
+
+#[test]
+fn a_deletion_waits_for_a_missing_slave_no_longer_than_tools_do() {
+    let mut bench = Bench::with("brokerRole = \"SYNC_MASTER\"\ntotalReplicas = 2\ninSyncReplicas = 2");
+    let id = bench.send(deletion());
+    wait(&mut bench, 3);
+    assert_eq!(bench.answer(id).unwrap().code, 0);
+}
