@@ -230,6 +230,23 @@ impl Core {
     }
 }
 
+/// Responds to a request that repeats one whose record is in the log, without an append. That record may not be safe yet, so the response waits until
+/// the whole log is.
+pub(super) fn answer_repetition(core: &mut Core, to: RequestId, response: Command, actions: &mut Vec<Action>) {
+    let (turn, leadership) = (&core.turn, &core.leadership);
+    let end = turn.view.log_range().1;
+    let answer = match leadership.goal(turn, true) {
+        Ok(goal) => {
+            let is_safe = (!goal.flush || end <= turn.view.flushed())
+                && (goal.replicas == 0 || end <= leadership.held_by(goal.replicas))
+                && (!goal.commit || core.answers.waiters.is_committed(end));
+            Answer { response, after: if is_safe { After::Nothing } else { After::Stored { goal, end } } }
+        }
+        Err(error) => error.to_response().into(),
+    };
+    core.answer(to, answer, actions);
+}
+
 /// How many slaves are to have the tables before such a change is answered.
 fn slaves_for(turn: &Turn, change: Change) -> usize {
     let slaves = match turn.role {

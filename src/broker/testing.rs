@@ -221,20 +221,7 @@ impl Bench {
     /// Turns until nothing is left to do now.
     fn settle(&mut self) {
         for _ in 0..TURNS_MAX {
-            let mut surroundings = Surroundings {
-                view: self.machine.store.view(),
-                replies: &mut self.replies,
-                outside: &mut self.outside,
-                written: &mut self.written,
-                disk_works: self.disk_works,
-                append_takes: self.append_takes,
-                did_something: false,
-                news: Vec::new(),
-                jobs: Vec::new(),
-            };
-            self.machine.turn(self.now, 1, &mut self.inputs, &mut surroundings);
-            let Surroundings { did_something, news, jobs, .. } = surroundings;
-            self.jobs.extend(jobs);
+            let (did_something, news) = self.turn();
             news.into_iter().for_each(|event| self.inputs.push(Input::Event(event)));
             if self.jobs_run {
                 self.jobs.drain(..).for_each(|job| self.inputs.push(Input::Job(job.run(&*self.disk))));
@@ -244,6 +231,31 @@ impl Bench {
             }
         }
         panic!("a broker that is never done");
+    }
+
+    /// One turn with these events. Returns the results of its reads, for the test to deliver when it likes.
+    pub(super) fn single_turn(&mut self, events: Vec<Event>) -> Vec<Event> {
+        events.into_iter().for_each(|event| self.inputs.push(Input::Event(event)));
+        self.turn().1
+    }
+
+    /// Whether it did something, and the events that follow from it.
+    fn turn(&mut self) -> (bool, Vec<Event>) {
+        let mut surroundings = Surroundings {
+            view: self.machine.store.view(),
+            replies: &mut self.replies,
+            outside: &mut self.outside,
+            written: &mut self.written,
+            disk_works: self.disk_works,
+            append_takes: self.append_takes,
+            did_something: false,
+            news: Vec::new(),
+            jobs: Vec::new(),
+        };
+        self.machine.turn(self.now, 1, &mut self.inputs, &mut surroundings);
+        let Surroundings { did_something, news, jobs, .. } = surroundings;
+        self.jobs.extend(jobs);
+        (did_something, news)
     }
 
     /// A message comes with the log of the master.

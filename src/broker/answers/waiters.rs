@@ -105,6 +105,12 @@ impl<T> Waiters<T> {
         self.reached()
     }
 
+    /// Whether the group has committed everything below `end`.
+    #[must_use]
+    pub fn is_committed(&self, end: PhysicalOffset) -> bool {
+        end <= self.committed
+    }
+
     /// Followers hold more, or less, than before: up to where so many of them do. Those who have waited for that.
     pub fn held(&mut self, held_by: impl Fn(usize) -> PhysicalOffset) -> Vec<T> {
         for (goal, lane) in &mut self.lanes {

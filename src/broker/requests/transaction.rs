@@ -1,6 +1,7 @@
 //! END_TRANSACTION (37) and RESUME_CHECK_HALF_MESSAGE (323), and what transactions need of the other parts of a broker.
 
 use crate::broker::action::{Action, RequestId};
+use crate::broker::answering::answer_repetition;
 use crate::broker::answers::{After, Answer};
 use crate::broker::catalogue::Catalogue;
 use crate::broker::core::Core;
@@ -76,7 +77,12 @@ pub(super) fn handle(
 /// A read has ended.
 pub(in crate::broker) fn found(core: &mut Core, found: Found, actions: &mut Vec<Action>) {
     let Core { transactions, catalogue, turn, .. } = core;
-    transactions.found(turn, found, &|topic, queue, at| catalogue.destination(turn, topic, queue, at), actions);
+    let destination = |topic: &str, queue, at| catalogue.destination(turn, topic, queue, at);
+    match transactions.found(turn, found, &destination, actions) {
+        Some(Request { to, is_awaited: true, .. }) => answer_repetition(core, to, super::ok(), actions),
+        Some(Request { to, .. }) => actions.push(Action::Reply { to, response: super::ok() }),
+        None => {}
+    }
 }
 
 /// An append has ended; whoever waits for it is answered when it is as safe as a message.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::forms::{Fingerprint, Given, Pending};
 use super::reads::{Fate, Place, Stored, Wanted};
+use super::recent::Ended;
 use super::table::Half;
 use super::{Destination, Duty, Step, Transactions, Written};
 use crate::broker::action::{Action, RequestId};
@@ -15,8 +16,6 @@ use crate::protocol::topic_name;
 
 /// Requests that may wait while the log is read.
 const PARKED_MAX: usize = 512;
-/// Commits that are remembered until the index has them.
-const COMMITTED_MAX: usize = 4_096;
 
 const TOPIC_DELETED: Error = Error::TransactionClosed { why: "its topic was deleted" };
 
@@ -55,6 +54,14 @@ pub struct Request {
     pub physical: PhysicalOffset,
     /// How it ends; none when an operator wants it to be checked again.
     pub end: Option<End>,
+}
+
+/// What a request that is not refused comes to.
+enum Effect {
+    /// The response follows an append.
+    Appends,
+    /// The transaction has ended that way before.
+    Repeats,
 }
 
 impl Request {
@@ -116,25 +123,33 @@ impl Transactions {
         }
     }
 
+    /// The half message of a request was read. Returns the request if it repeats a decision that is in the log.
     pub(super) fn named_read(
         &mut self,
         turn: &Turn,
-        request: &Request,
+        request: Request,
         stored: Result<Option<Box<Stored>>, String>,
         destination: Destination<'_>,
         actions: &mut Vec<Action>,
-    ) {
+    ) -> Option<Request> {
         let outcome = match stored {
-            Ok(Some(stored)) => self.decide(turn, request, *stored, destination, actions),
+            Ok(Some(stored)) => self.decide(turn, &request, *stored, destination, actions),
             Ok(None) => {
                 Err(wrong(&format!("Find prepared transaction message failed, none is at {}", request.physical)))
             }
             Err(reason) => Err(Error::Read { reason }),
         };
-        if let Err(error) = outcome {
-            tracing::debug!(broker = %turn.identity, at = %request.physical, %error, "word on a transaction refused");
-            actions.push(Action::Reply { to: request.to, response: error.to_response() });
+        match outcome {
+            Ok(Effect::Appends) => {}
+            Ok(Effect::Repeats) if self.recent.are_written() => return Some(request),
+            // The append of the first decision may still fail.
+            Ok(Effect::Repeats) => self.park(request, actions),
+            Err(error) => {
+                tracing::debug!(broker = %turn.identity, at = %request.physical, %error, "word on a transaction refused");
+                actions.push(Action::Reply { to: request.to, response: error.to_response() });
+            }
         }
+        None
     }
 
     fn decide(
@@ -144,16 +159,21 @@ impl Transactions {
         stored: Stored,
         destination: Destination<'_>,
         actions: &mut Vec<Action>,
-    ) -> Result<(), Error> {
+    ) -> Result<Effect, Error> {
         let Stored { offset, message, fingerprint, fate } = stored;
         let named = (*message.topic == *topic_name::TRANSACTION_HALF).then_some(offset);
         let open = self.open_at(offset, request.physical).or_else(|| Some(self.table.copy_of(fingerprint)?.offset));
-        let is_it =
-            |(other, of): &(QueueOffset, Option<Fingerprint>)| Some(*other) == named || *of == Some(fingerprint);
-        let is_committed = fate == Fate::Committed || open.is_none() && self.committed.iter().any(is_it);
+        let fate = match (open, named) {
+            // Java may have copied it after its commit.
+            (Some(_), _) if fate == Fate::Committed => fate,
+            (Some(_), _) => Fate::Unknown,
+            (None, Some(_)) => fate.max(self.recent.fate(named, fingerprint)),
+            (None, None) => fate.max(self.recent.fate(named, fingerprint)).max(Fate::GivenUp),
+        };
+        let is_undecided = fate == Fate::GivenUp || fate == Fate::Unknown && open.is_some();
         let Some(end) = &request.end else {
-            if is_committed {
-                return Err(Error::TransactionClosed { why: "it is committed" });
+            if !is_undecided {
+                return Err(closed(fate));
             }
             let given = Given::of(&message.properties);
             destination(given.topic, given.queue(), request.physical)?.ok_or(TOPIC_DELETED)?;
@@ -161,26 +181,19 @@ impl Transactions {
             let step = Step::Copy { copy: Box::new(copy.clone()), fingerprint, asks: false };
             let ends = open.and_then(|offset| self.table.remove(offset));
             self.write(turn, Some(copy), request.written(ends, step), actions);
-            return Ok(());
+            return Ok(Effect::Appends);
         };
         if named != Some(end.offset) {
             return Err(wrong("The transaction state table offset wrong"));
         }
         let half = Pending::of(turn, message);
         check_end(turn, end, &half)?;
-        match (end.decision, is_committed, open) {
-            (Decision::Rollback, true, _) => return Err(Error::TransactionClosed { why: "it is committed" }),
-            (Decision::Commit, false, None) if fate != Fate::GivenUp => {
-                return Err(Error::TransactionClosed { why: "it has ended, or another broker has taken it over" });
-            }
-            // It is as the producer wants it, but perhaps not safe yet: the answer waits behind another operation.
-            (Decision::Commit, true, _) | (Decision::Rollback, false, None) => {
-                let operation = self.forms.operation(turn, &[offset]);
-                self.write(turn, Some(operation), request.written(None, Step::Mark), actions);
-            }
-            (_, false, _) => self.end(turn, (request, end), half, (open, Some(fingerprint)), destination, actions)?,
+        if is_undecided {
+            self.end(turn, (request, end), half, (open, Some(fingerprint)), destination, actions)?;
+            return Ok(Effect::Appends);
         }
-        Ok(())
+        let agrees = (end.decision == Decision::Commit) == (fate == Fate::Committed);
+        if agrees { Ok(Effect::Repeats) } else { Err(closed(fate)) }
     }
 
     /// Ends a transaction that is `open` there, or was given up.
@@ -198,15 +211,11 @@ impl Transactions {
             message.queue = destination(&message.topic, message.queue, request.physical)?.ok_or(TOPIC_DELETED)?;
         }
         let ends = open.and_then(|offset| self.table.remove(offset));
+        let (topic, ended) = (Arc::clone(&half.message.topic), |fate| Ended { half: end.offset, fingerprint, fate });
         let (message, step) = match end.decision {
-            Decision::Rollback => (None, Step::Rollback),
+            Decision::Rollback => (None, Step::Rollback { topic, ended: ended(Fate::RolledBack) }),
             Decision::Commit => {
-                if self.committed.len() >= COMMITTED_MAX {
-                    self.committed.pop_front();
-                }
-                self.committed.push_back((end.offset, fingerprint));
-                let step =
-                    Step::Commit { topic: Arc::clone(&half.message.topic), born: half.message.born, named: end.offset };
+                let step = Step::Commit { topic, born: half.message.born, ended: ended(Fate::Committed) };
                 (Some(half.committed(request.physical)), step)
             }
         };
@@ -230,6 +239,16 @@ fn check_end(turn: &Turn, end: &End, half: &Pending) -> Result<(), Error> {
         return Err(Error::TransactionClosed { why: "its immunity is over, the answer to a check decides" });
     }
     Ok(())
+}
+
+/// The refusal to change a transaction that has ended.
+fn closed(fate: Fate) -> Error {
+    let why = match fate {
+        Fate::Committed => "it is committed",
+        Fate::RolledBack => "it is rolled back",
+        Fate::GivenUp | Fate::Unknown => "it has ended, or another broker has taken it over",
+    };
+    Error::TransactionClosed { why }
 }
 
 fn wrong(reason: &str) -> Error {

@@ -1,6 +1,5 @@
 //! The records of transactions as Java has them (`TransactionalMessageBridge`, `EndTransactionProcessor`).
 
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
@@ -38,10 +37,14 @@ pub(super) struct Fingerprint(u64);
 impl Fingerprint {
     /// Of a record whose message is for `topic`.
     pub(super) fn of(record: &RecordView<'_>, topic: &str) -> Fingerprint {
-        let mut hasher = DefaultHasher::new();
-        (topic, record.property(key::UNIQ_KEY), record.born_timestamp, record.born_host, record.body_crc)
-            .hash(&mut hasher);
-        Fingerprint(hasher.finish())
+        let id = record.property(key::UNIQ_KEY).unwrap_or_default();
+        let identity = format!("{topic} {} {} {} {id}", record.born_timestamp, record.born_host, record.body_crc);
+        Fingerprint((u128::from_be_bytes(md5::compute(identity).0) >> 64) as u64)
+    }
+
+    /// The key under which the index finds the transaction's rollback. It is stored, so its form must not change.
+    pub(super) fn rollback_key(self) -> String {
+        format!("rollback-{:016x}", self.0)
     }
 }
 
@@ -193,6 +196,11 @@ impl Forms {
             body: body.into(),
         }
     }
+}
+
+/// An operation that the index finds as the rollback of a transaction.
+pub(super) fn as_rollback(operation: NewMessage, fingerprint: Fingerprint) -> NewMessage {
+    NewMessage { properties: extended(&operation.properties, &[(key::KEYS, &fingerprint.rollback_key())]), ..operation }
 }
 
 /// The half messages that an operation names: one before 5.0, a list since.

@@ -22,17 +22,17 @@ mod counts;
 mod ending;
 mod forms;
 mod reads;
+mod recent;
 mod replay;
 mod rounds;
 mod table;
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::broker::action::{Action, AfterAppend, RequestId};
 use crate::broker::error::Error;
 use crate::broker::turn::Turn;
-use crate::protocol::ids::{Millis, Moment, PhysicalOffset, QueueId, QueueOffset};
+use crate::protocol::ids::{Millis, Moment, PhysicalOffset, QueueId};
 use crate::protocol::properties::key;
 use crate::store::{Append, Appended, NewMessage};
 
@@ -42,6 +42,7 @@ pub use counts::{Counts, FINISH_MILLIS_BOUNDS};
 pub use ending::{Decision, End, Request};
 use forms::{Fingerprint, Forms, Pending};
 pub use reads::Found;
+use recent::{Ended, RecentEnds};
 use replay::Replay;
 use rounds::Rounds;
 use table::{Half, Table};
@@ -75,8 +76,7 @@ pub struct Transactions {
     forms: Forms,
     /// Requests that wait until the table is complete.
     parked: Vec<Request>,
-    /// The latest commits, which the index may not have yet.
-    committed: VecDeque<(QueueOffset, Option<Fingerprint>)>,
+    recent: RecentEnds,
     /// Half messages whose copy is with the store.
     copying: usize,
 }
@@ -98,17 +98,29 @@ enum Step {
     Commit {
         topic: Arc<str>,
         born: Millis,
-        named: QueueOffset,
+        ended: Ended,
     },
-    Rollback,
+    Rollback {
+        topic: Arc<str>,
+        ended: Ended,
+    },
     Copy {
         copy: Box<NewMessage>,
         fingerprint: Fingerprint,
         asks: bool,
     },
-    GiveUp,
+    GiveUp(Ended),
     /// Operations alone, for what has ended before.
     Mark,
+}
+
+impl Step {
+    fn ended(&self) -> Option<Ended> {
+        match self {
+            Step::Commit { ended, .. } | Step::Rollback { ended, .. } | Step::GiveUp(ended) => Some(*ended),
+            Step::Copy { .. } | Step::Mark => None,
+        }
+    }
 }
 
 impl Written {
@@ -131,7 +143,7 @@ impl Written {
     /// Whether a transaction is given up.
     #[must_use]
     pub fn gives_up(&self) -> bool {
-        matches!(self.step, Step::GiveUp)
+        matches!(self.step, Step::GiveUp(_))
     }
 }
 
@@ -180,7 +192,17 @@ impl Transactions {
 
     /// Appends a message, if there is one, and behind it the operation of the half message that it ends.
     fn write(&mut self, turn: &Turn, message: Option<NewMessage>, written: Written, actions: &mut Vec<Action>) {
-        let operation = written.ends.as_ref().map(|half| self.forms.operation(turn, &[half.offset]));
+        let open = written.ends.as_ref().map(|half| half.offset);
+        let operation = match written.step {
+            // The transaction may have been given up, now or earlier. Only the rollback keeps a late commit or a resume from reviving it.
+            Step::Rollback { ended: Ended { half, fingerprint: Some(fingerprint), .. }, .. } => {
+                Some(forms::as_rollback(self.forms.operation(turn, &[open.unwrap_or(half)]), fingerprint))
+            }
+            _ => open.map(|offset| self.forms.operation(turn, &[offset])),
+        };
+        if let Some(ended) = written.step.ended() {
+            self.recent.begin(ended);
+        }
         self.copying += usize::from(matches!(written.step, Step::Copy { .. }));
         let messages = match (message, operation) {
             (Some(message), Some(operation)) => vec![message, operation].into(),
@@ -193,17 +215,17 @@ impl Transactions {
     /// An append has ended; without a place it has failed, and its transaction is open as before.
     pub fn written(&mut self, turn: &Turn, written: Written, appended: Option<&Appended>) {
         self.copying -= usize::from(matches!(written.step, Step::Copy { .. }));
+        if let Some(ended) = written.step.ended() {
+            self.recent.finish(ended, appended.is_some());
+        }
         let Some(appended) = appended else {
-            if let Step::Commit { named, .. } = written.step {
-                self.committed.retain(|(offset, _)| *offset != named);
-            }
             return written.ends.into_iter().for_each(|half| self.table.insert(half));
         };
         self.checkpoints.changed();
         match (written.step, written.ends) {
             (Step::Commit { topic, born, .. }, _) => self.table.counts.of(&topic).commit(turn.time.wall.since(born)),
-            (Step::Rollback, Some(half)) => self.table.counts.of(&half.topic).rollbacks += 1,
-            (Step::GiveUp, Some(half)) => self.table.counts.of(&half.topic).given_up += 1,
+            (Step::Rollback { topic, .. }, _) => self.table.counts.of(&topic).rollbacks += 1,
+            (Step::GiveUp(_), Some(half)) => self.table.counts.of(&half.topic).given_up += 1,
             (Step::Copy { copy, fingerprint, asks }, ends) => {
                 let topic = ends.map_or_else(|| forms::property(&copy, key::REAL_TOPIC).into(), |half| half.topic);
                 let half = self.new_half(topic, appended, turn.time.steady);
@@ -212,7 +234,7 @@ impl Transactions {
                     self.rounds.ask_when_shown(*copy, appended);
                 }
             }
-            (Step::Rollback | Step::GiveUp | Step::Mark, _) => {}
+            (Step::GiveUp(_) | Step::Mark, _) => {}
         }
     }
 
@@ -234,7 +256,7 @@ impl Transactions {
         self.duty = duty;
         self.generation += 1;
         self.table.clear();
-        self.committed.clear();
+        self.recent.clear();
         self.rounds = Rounds::new(turn);
         self.checkpoints = Checkpoints::default();
         self.replay = match duty {
@@ -244,16 +266,23 @@ impl Transactions {
         };
     }
 
-    /// A read has ended.
-    pub fn found(&mut self, turn: &Turn, found: Found, destination: Destination<'_>, actions: &mut Vec<Action>) {
+    /// A read has ended. Returns a request that repeats an earlier decision: it succeeds once the log is safe up to its present end.
+    pub fn found(
+        &mut self,
+        turn: &Turn,
+        found: Found,
+        destination: Destination<'_>,
+        actions: &mut Vec<Action>,
+    ) -> Option<Request> {
         let is_current = found.generation == self.generation;
         match found.what {
             reads::What::Named(request, _) if !is_current || !self.is_complete() => self.park(*request, actions),
-            reads::What::Named(request, half) => self.named_read(turn, &request, half, destination, actions),
+            reads::What::Named(request, half) => return self.named_read(turn, *request, half, destination, actions),
             _ if !is_current => {}
             reads::What::Log(piece) => self.replayed(turn, piece, actions),
             reads::What::Due(halves) => self.due_read(turn, halves, destination, actions),
         }
+        None
     }
 
     /// Whether what is not in the table is not open.

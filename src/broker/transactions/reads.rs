@@ -59,13 +59,14 @@ pub(super) struct Stored {
     pub(super) fate: Fate,
 }
 
-/// What the index knows of a transaction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// How a transaction has ended. Where several apply, the greatest counts: one that was given up may be decided later.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Fate {
-    Committed,
-    GivenUp,
-    /// Open or rolled back; or the index was not asked, or is switched off.
+    /// Open, handed over, or rolled back before it was ever read; or the index was not asked, or is switched off.
     Unknown,
+    GivenUp,
+    RolledBack,
+    Committed,
 }
 
 #[derive(Debug)]
@@ -136,21 +137,26 @@ fn stored(view: &View, place: Place, patience: Patience) -> Result<Option<Stored
 }
 
 fn fate(view: &View, half: &RecordView<'_>, real_topic: &str) -> Result<Fate, ReadError> {
-    let Some(key) = half.property(key::UNIQ_KEY) else { return Ok(Fate::Unknown) };
+    let Some(id) = half.property(key::UNIQ_KEY) else { return Ok(Fate::Unknown) };
     let fingerprint = Fingerprint::of(half, real_topic);
-    let ends = [
-        (real_topic, sys_flag::TRANSACTION_COMMIT, Fate::Committed),
-        (topic_name::TRANSACTION_CHECK_MAX_TIME, sys_flag::TRANSACTION_NONE, Fate::GivenUp),
-    ];
-    for (topic, bits, fate) in ends {
+    let find = |topic: &str, key: &str| {
         let query = KeyQuery { topic, key, tag: false, max: usize::MAX, begin: Millis(0), end: Millis(i64::MAX) };
-        let found = view.query_key(&query).map_err(ReadError::Failed)?.records;
-        let mut records = found.iter().filter_map(|bytes| RecordView::parse(bytes, BodyCrc::Trust).ok());
-        if records
-            .any(|end| sys_flag::transaction(end.sys_flag) == bits && Fingerprint::of(&end, real_topic) == fingerprint)
-        {
-            return Ok(fate);
-        }
-    }
-    Ok(Fate::Unknown)
+        view.query_key(&query).map(|found| found.records).map_err(ReadError::Failed)
+    };
+    let has_copy = |topic: &str, bits| {
+        let is_copy = |end: RecordView<'_>| {
+            sys_flag::transaction(end.sys_flag) == bits && Fingerprint::of(&end, real_topic) == fingerprint
+        };
+        find(topic, id)
+            .map(|found| found.iter().any(|bytes| RecordView::parse(bytes, BodyCrc::Trust).is_ok_and(is_copy)))
+    };
+    Ok(if has_copy(real_topic, sys_flag::TRANSACTION_COMMIT)? {
+        Fate::Committed
+    } else if !find(topic_name::TRANSACTION_OP_HALF, &fingerprint.rollback_key())?.is_empty() {
+        Fate::RolledBack
+    } else if has_copy(topic_name::TRANSACTION_CHECK_MAX_TIME, sys_flag::TRANSACTION_NONE)? {
+        Fate::GivenUp
+    } else {
+        Fate::Unknown
+    })
 }

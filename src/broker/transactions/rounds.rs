@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 
 use super::forms::{self, Given, Pending};
 use super::reads::{DueHalves, Fate, Place, Stored, Wanted};
+use super::recent::Ended;
 use super::table::Half;
 use super::{Destination, Duty, Step, Transactions, Written};
 use crate::broker::action::{Action, AfterEscape};
@@ -197,7 +198,10 @@ impl Transactions {
             return self.write(
                 turn,
                 Some(forms::given_up(turn, message)),
-                Written::of_broker(ends, Step::GiveUp),
+                Written::of_broker(
+                    ends,
+                    Step::GiveUp(Ended { half: offset, fingerprint: Some(fingerprint), fate: Fate::GivenUp }),
+                ),
                 actions,
             );
         }

@@ -4,6 +4,7 @@ mod admin;
 mod batches;
 mod clients;
 mod dead_letters;
+mod decisions;
 mod figures;
 mod messages;
 mod plain;

@@ -132,8 +132,8 @@ fn a_message_is_read_when_it_is_committed_and_once() {
     assert_eq!([ROLLBACK, ROLLBACK, COMMIT].map(|decision| end(&mut bench, &a, decision)), [0, 0, 604]);
     assert_eq!(
         ["t", OPERATIONS].map(|topic| bodies(&bench, topic)),
-        ["b", "1,1,0,0,"],
-        "a repeated word repeats its operation"
+        ["b", "1,0,"],
+        "a repeated decision appends nothing"
     );
     let message = &messages(&bench, "t")[0];
     assert_eq!((message.sys_flag, message.prepared_transaction_offset), (8, b.physical));
