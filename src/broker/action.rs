@@ -349,7 +349,12 @@ pub enum AfterAppend {
         topic: Arc<str>,
     },
     /// A producer takes a timer back.
-    Recall(super::requests::recall::Recall),
+    Recall {
+        /// The request.
+        recall: Box<super::requests::recall::Recall>,
+        /// What the answer waits for.
+        goal: Goal,
+    },
     /// A change of the topics or groups of a DLedger group.
     Table {
         /// Which of this member's changes.

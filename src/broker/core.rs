@@ -230,6 +230,7 @@ impl Core {
             ),
             Event::RecordRead { then, record } => self.record_read(then, record, actions),
             Event::TransactionsRead(found) => requests::transaction::found(self, *found, actions),
+            Event::RecallLookedUp { recall, fate } => requests::recall::looked_up(self, recall, fate, actions),
             Event::LiteRead(found) => lite::found(self, *found, actions),
             Event::ReplyPushed { reply, answer } => {
                 reply_pushed(&self.leadership, &mut self.stats, &self.turn, reply, answer, actions)
@@ -326,7 +327,7 @@ impl Core {
                 let answer = tombstone::appended(&mut self.catalogue, &self.turn, topic, result);
                 self.answer(to, answer, actions);
             }
-            AfterAppend::Recall(recall) => self.answer(recall.to, recall.answer(&self.turn, result), actions),
+            AfterAppend::Recall { recall, goal } => requests::recall::appended(self, &recall, goal, result, actions),
             AfterAppend::Delayed { level, offset, topic } => match result {
                 Ok(appended) => {
                     self.stats.put_took(took);

@@ -55,6 +55,13 @@ pub enum Event {
     },
     /// Half messages were read, or what the log says of them.
     TransactionsRead(Box<super::transactions::Found>),
+    /// The index was asked about a timer that is to be recalled.
+    RecallLookedUp {
+        /// The request.
+        recall: Box<super::requests::recall::Recall>,
+        /// What the index knows.
+        fate: super::requests::recall::Fate,
+    },
     /// Queues of lite topics were read.
     LiteRead(Box<super::lite::Found>),
     /// The client that has asked has taken its reply, or not.

@@ -149,13 +149,7 @@ impl Core {
                 return later(super::pop::request(self, to, from, command, actions));
             }
             request::RECALL_MESSAGE => {
-                actions.push(recall::recall(
-                    &self.catalogue,
-                    &self.turn,
-                    (to, self.leadership.goal(&self.turn, true)?),
-                    from,
-                    command,
-                )?);
+                actions.push(recall::recall(&self.catalogue, &self.turn, to, from, command)?);
                 return Ok(Outcome::Later);
             }
             own::WATCH_TABLES => return later(self.watch_tables(to, command, actions)),

@@ -3,6 +3,7 @@
 //! Must not know: who is connected, topics, offsets, who leads, who waits for an answer.
 
 pub mod delay;
+pub mod recalls;
 pub mod timer;
 pub mod timer_delivery;
 

@@ -1,6 +1,7 @@
 //! Whether the next timers may be delivered. One batch is under way at a time, and the next is chosen when the wheel can know of it: when its progress
 //! is dispatched, or all of its messages have escaped.
 
+use super::recalls::RecentRecalls;
 use crate::broker::turn::Turn;
 use crate::protocol::ids::{Moment, PhysicalOffset};
 use crate::store::NewMessage;
@@ -30,6 +31,8 @@ pub struct TimerDelivery {
     /// The wheel was told of timers that its checkpoint does not show yet.
     pub is_wheel_behind: bool,
     asks_at: Option<Moment>,
+    /// The latest recalls of this duty. After a change of the duty the log may have lost them.
+    pub recalls: RecentRecalls,
 }
 
 impl TimerDelivery {
@@ -38,6 +41,7 @@ impl TimerDelivery {
         let end = turn.view.log_range().1;
         if duty != self.duty {
             (self.duty, self.awaited, self.escaping, self.unsent) = (duty, end, None, Vec::new());
+            self.recalls = RecentRecalls::default();
         }
         let is_idle = self.paused_until.is_none() && self.escaping.is_none() && self.under_way == 0;
         duty.filter(|_| is_idle && turn.view.dispatched() >= self.awaited.min(end))

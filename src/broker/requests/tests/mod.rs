@@ -9,6 +9,7 @@ mod figures;
 mod messages;
 mod plain;
 mod pulling;
+mod recalls;
 mod replicas;
 mod replies;
 mod resending;
