@@ -270,7 +270,7 @@ impl Wheel {
         let (mut place, mut below) = (self.oldest, QueueOffset(0));
         while place < self.log.end() && !draft.is_full() && draft.units_left > 0 {
             let unit = self.log.forward(place)?;
-            if unit.physical >= before {
+            if unit.physical >= before || self.is_lingering_recall(&unit) {
                 break;
             }
             if !draft.due.progress.covers(unit.tick, unit.offset) {

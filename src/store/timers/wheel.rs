@@ -164,6 +164,29 @@ impl Wheel {
         self.goal.is_some() && self.indexed >= self.queue().max
     }
 
+    /// Whether confirmed timers wait to be indexed.
+    fn is_catching_up(&self) -> bool {
+        self.goal.is_some() && !self.awaits_confirmation()
+    }
+
+    /// The timers below this place are done with whatever their time: they were copied forward, or have expired.
+    fn done_everywhere(&self) -> QueueOffset {
+        self.done.below(Tick::new(Millis(i64::MAX), false))
+    }
+
+    /// Whether a unit is a recall that has no newer copy.
+    fn is_last_copy_of_recall(&self, unit: &Unit) -> bool {
+        unit.is_recall && !unit.is_far && unit.offset >= self.done_everywhere()
+    }
+
+    /// Whether a unit is a recall that delivery has passed and that is still needed: a timer that was copied forward stands behind its recall.
+    pub(super) fn is_lingering_recall(&self, unit: &Unit) -> bool {
+        let slot_waits = || self.slots.get(&unit.tick.slot()).is_some_and(|slot| slot.waits(unit.tick, &self.done));
+        self.is_last_copy_of_recall(unit)
+            && self.done.covers(unit.tick, unit.offset)
+            && (self.is_catching_up() || slot_waits())
+    }
+
     pub(super) fn is_loaded(&self) -> bool {
         self.loaded >= self.log.end()
     }
@@ -307,12 +330,16 @@ impl Wheel {
         }
     }
 
-    /// Adds the unit at `loaded` to its slot, and returns the one before it there. One that is done with begins no slot.
+    /// Adds the unit at `loaded` to its slot, and returns the one before it there. One that is done with begins no slot, unless it is a recall whose
+    /// timer may still follow.
     fn enter(&mut self, unit: &Unit, is_new: bool) -> Option<Place> {
         let (place, time) = (self.loaded, unit.tick.slot());
         (self.loaded, self.newest) = (self.log.after(place), (unit.physical, unit.stored));
         self.changes += 1;
-        if self.done.covers(unit.tick, unit.offset) && !self.slots.contains_key(&time) {
+        if self.done.covers(unit.tick, unit.offset)
+            && !self.slots.contains_key(&time)
+            && !self.is_last_copy_of_recall(unit)
+        {
             return None;
         }
         self.figures.entered(unit, is_new);
@@ -328,7 +355,7 @@ impl Wheel {
         self.oldest_unit = None;
         while self.oldest < self.log.end() {
             let unit = self.log.forward(self.oldest)?;
-            if units_left == 0 || !self.done.covers(unit.tick, unit.offset) {
+            if units_left == 0 || !self.done.covers(unit.tick, unit.offset) || self.is_lingering_recall(&unit) {
                 self.oldest_unit = Some(unit);
                 break;
             }
@@ -338,7 +365,8 @@ impl Wheel {
             }
             (self.oldest, self.is_dirty, units_left) = (self.log.after(self.oldest), true, units_left - 1);
         }
-        while self.first_slot_ends().is_some_and(|end| end <= now)
+        while !self.is_catching_up()
+            && self.first_slot_ends().is_some_and(|end| end <= now)
             && let Some((_, slot)) = self.slots.pop_first()
         {
             self.finish(slot);
@@ -482,7 +510,7 @@ impl Wheel {
             return Ok(());
         }
         self.save(disk, now)?;
-        let everywhere = self.done.below(Tick::new(Millis(i64::MAX), false));
+        let everywhere = self.done_everywhere();
         self.mark_copied(self.queue().min..everywhere)?;
         for (time, slot) in self.slots.iter() {
             let is_begun =

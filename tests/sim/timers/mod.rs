@@ -7,6 +7,7 @@ use std::path::Path;
 
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::ids::QueueId;
 use mqcontainer::protocol::topic_name::WHEEL_TIMER;
 
 use crate::disk::{Chance, Crash};
@@ -134,6 +135,35 @@ fn timers_and_recalls_are_copied_before_their_file_goes() {
         broker.pass(20_000);
         assert_eq!(broker.story(), format!("kept@{}", 5 * DAY));
     }
+}
+
+/// The timer is copied forward behind its recall and behind more timers than one batch holds. The wheel is rebuilt after the first batch, as that of a
+/// new replica would be.
+#[test]
+fn a_recall_stays_in_force_until_its_whole_slot_is_delivered() {
+    const OTHERS: usize = 600;
+    let (mut broker, time) = (Broker::new(0, RECALL), (BEGIN + 4 * DAY).to_string());
+    let handle = broker.timer("recalled", 4 * DAY);
+    (0..2).for_each(|_| broker.fill_file());
+    broker.crash(Crash::Process, 2 * DAY);
+    assert_eq!(broker.recall(&handle).code, 0);
+    (0..OTHERS).for_each(|number| broker.post(TOPIC, &number.to_string(), &[("TIMER_DELIVER_MS", &time)]));
+    broker.pass(0);
+    broker.crash(Crash::Process, 2 * DAY - 60_000);
+    broker.ask(request::DELETE_EXPIRED_COMMITLOG, &[]);
+    broker.pass(59_000);
+    let timers = broker.view().queue_range(WHEEL_TIMER, QueueId(0)).max.0;
+    assert_eq!(timers, OTHERS as i64 + 3, "only the recalled timer was copied forward");
+    broker.now = broker.now.plus(1_000);
+    while broker.came.is_empty() {
+        broker.turn();
+    }
+    assert!(broker.came.len() < OTHERS);
+    broker.disk.lose(Path::new("/b/config/timercheck"));
+    broker.crash(Crash::Process, 0);
+    broker.pass(5_000);
+    assert_eq!((broker.came.len(), broker.story().contains("recalled")), (OTHERS, false));
+    assert_eq!(broker.view().timers().unwrap().all.waiting, 0);
 }
 
 #[test]
