@@ -40,6 +40,7 @@ mod replacing;
 mod seeds;
 mod settings;
 mod timers;
+mod topic_changes;
 mod transactions;
 mod turn;
 mod watch;

@@ -280,7 +280,7 @@ impl World {
     }
 }
 
-fn create_topic(topic: &str, queues: i64) -> Command {
+pub(super) fn create_topic(topic: &str, queues: i64) -> Command {
     let queues = i32::try_from(queues).unwrap();
     let mut command = Command { code: request::UPDATE_AND_CREATE_TOPIC, ..Command::default() };
     CreateTopicRequest {

@@ -1,5 +1,5 @@
 //! Worlds in which timers are sent and recalled too. The log that the group has agreed on is the judge: each timer that it holds comes exactly once and not
-//! before its time, unless it is recalled; whoever leads, and whatever retention takes.
+//! before its time, unless it is recalled or its topic is deleted; whoever leads, and whatever retention takes.
 //!
 //! `SIM_SEED=n cargo test --test sim timers_of_a_group -- --nocapture` repeats one seed, `SIM_SEEDS=n` (from `SIM_FROM`) runs so many.
 
@@ -18,6 +18,7 @@ use mqcontainer::store::{self, Append, NewMessage};
 use super::clients::Asked;
 use super::draws::Fault;
 use super::member::SEGMENT;
+use super::topic_changes::TopicChanges;
 use super::{Happening, World, run_world, world};
 
 const TOPIC: &str = "X";
@@ -44,6 +45,9 @@ pub struct Timers {
     came: BTreeSet<String>,
     recalled: BTreeSet<String>,
     copied: usize,
+    changes: TopicChanges,
+    /// Those that waited when their topic was deleted.
+    cancelled: BTreeSet<String>,
 }
 
 impl Timers {
@@ -72,10 +76,16 @@ impl Timers {
 
     fn judge(&mut self, record: &RecordView<'_>) -> Result<(), String> {
         let key = || record.property("UNIQ_KEY").unwrap().to_owned();
+        if self.changes.see(TOPIC, record)? {
+            self.cancelled.extend(std::mem::take(&mut self.waiting).into_keys());
+        }
         match record.topic {
             WHEEL_TIMER if record.property("TIMER_DEL_UNIQKEY").is_some() => {
                 self.waiting.remove(&key());
                 self.recalled.insert(key());
+            }
+            WHEEL_TIMER | TOPIC if self.cancelled.contains(&key()) => {
+                return Err(format!("timer {} outlives the deletion of its topic", key()));
             }
             WHEEL_TIMER if !self.recalled.contains(&key()) => {
                 let time = Millis(record.property("TIMER_DELIVER_MS").unwrap().parse().unwrap());
@@ -108,6 +118,10 @@ impl World {
             self.clean(leader);
         }
         self.timers.sent += 1;
+        let to = match self.timers.changes.are_on {
+            true => self.change_topic(leader, TOPIC, Asked::Timer),
+            false => (TOPIC, QueueId(0), 1),
+        };
         let command = match self.timers.handles.pop_if(|_| recalls) {
             Some(handle) => {
                 let mut recall = Command { code: request::RECALL_MESSAGE, ..Command::default() };
@@ -118,7 +132,7 @@ impl World {
             None => {
                 let properties =
                     format!("UNIQ_KEY\u{1}{}\u{2}TIMER_DELIVER_MS\u{1}{}", self.timers.sent, self.wall().plus(delay));
-                self.message((TOPIC, QueueId(0), 1), b"timer".to_vec(), Some(&properties))
+                self.message(to, b"timer".to_vec(), Some(&properties))
             }
         };
         self.ask(leader, command, Asked::Timer);
@@ -182,6 +196,7 @@ fn run(seed: u64, bug: Option<Bug>) -> Result<Timers, String> {
     // A timer waits as long as a wrong clock says, and no checksum covers the property that holds its time.
     world.draws.faults.retain(|fault| ![Fault::SetClock, Fault::TurnBit].contains(fault));
     world.timers.bug = bug;
+    world.timers.changes = TopicChanges::of_seed(seed);
     world.happens(500, Happening::SendTimer);
     run_world(&mut world)
         .map_err(|violation| format!("seed {seed}: {violation}; waiting: {:?}", world.timers.waiting.keys()))?;
@@ -193,11 +208,12 @@ fn timers_of_a_group_come_once() {
     let number = |name| std::env::var(name).ok().and_then(|number| number.parse().ok());
     let from = number("SIM_FROM").unwrap_or(0);
     let seeds = number("SIM_SEED").map_or(from..from + number("SIM_SEEDS").unwrap_or(SEEDS), |seed| seed..seed + 1);
-    let (mut came, mut recalled, mut copied, mut failed) = (0, 0, 0, Vec::new());
+    let (mut came, mut recalled, mut copied, mut cancelled, mut failed) = (0, 0, 0, 0, Vec::new());
     for seed in seeds.clone() {
         match run(seed, None) {
             Ok(met) => {
-                (came, recalled, copied) = (came + met.came.len(), recalled + met.recalled.len(), copied + met.copied)
+                (came, recalled, copied) = (came + met.came.len(), recalled + met.recalled.len(), copied + met.copied);
+                cancelled += met.cancelled.len();
             }
             Err(violation) => {
                 println!("{violation}");
@@ -205,9 +221,11 @@ fn timers_of_a_group_come_once() {
             }
         }
     }
-    println!("{came} timers came, {recalled} were recalled, {copied} copied forward");
+    println!(
+        "{came} timers came, {recalled} were recalled, {copied} copied forward, {cancelled} deleted with their topic"
+    );
     assert!(failed.is_empty(), "seeds that failed: {failed:?}");
-    assert!(seeds.end - seeds.start < SEEDS || came.min(recalled).min(copied) > 0);
+    assert!(seeds.end - seeds.start < SEEDS || came.min(recalled).min(copied).min(cancelled) > 0);
 }
 
 #[test]

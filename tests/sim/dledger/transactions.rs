@@ -1,7 +1,7 @@
 //! Transactions among all faults, in worlds of their own. Producers commit, roll back, forget to, repeat themselves and answer checks.
 //!
-//! What a producer commits comes exactly once, nothing else ever, and nobody is asked about what consumers can read or whose end was answered.
-//! The messages belong to a lite topic too, whose numbers go on without a gap whoever leads.
+//! What a producer commits comes exactly once unless its topic is deleted first, nothing else ever, and nobody is asked about what consumers can read or whose end was answered.
+//! Where the topic is left alone, the messages belong to a lite topic too, whose numbers go on without a gap whoever leads.
 //!
 //! `SIM_SEEDS=n cargo test --test sim transaction_seeds` runs so many, `SIM_SEED=n` tells of one.
 
@@ -18,6 +18,7 @@ use mqcontainer::protocol::{message_id, sys_flag, topic_name};
 use super::clients::Asked;
 use super::member::SEGMENT;
 use super::seeds::number;
+use super::topic_changes::TopicChanges;
 use super::{Happening, World, run_world, world};
 
 /// Where committed messages go.
@@ -61,11 +62,13 @@ struct Transaction {
     is_prepared: bool,
     is_answered: bool,
     is_readable: bool,
+    /// Its topic was deleted after it was prepared.
+    is_cancelled: bool,
 }
 
 impl Transaction {
     fn is_owed(&self) -> bool {
-        self.commits && self.is_prepared && !self.is_readable
+        self.commits && self.is_prepared && !self.is_readable && !self.is_cancelled
     }
 }
 
@@ -75,6 +78,7 @@ pub struct Transactions {
     mistake: Option<Mistake>,
     all: Vec<Transaction>,
     checks: usize,
+    changes: TopicChanges,
     /// How far the agreed log was looked through.
     looked: usize,
 }
@@ -105,11 +109,20 @@ impl Transactions {
     }
 
     fn see(&mut self, record: &RecordView<'_>) -> Result<(), String> {
+        if self.changes.see(TOPIC, record)? {
+            self.all.iter_mut().for_each(|transaction| transaction.is_cancelled = transaction.is_prepared);
+        }
         if !matches!(record.topic, TOPIC | topic_name::TRANSACTION_HALF) {
             return Ok(());
         }
         let number: usize = String::from_utf8_lossy(record.body).parse().unwrap();
         let transaction = &mut self.all[number];
+        if transaction.is_cancelled {
+            return Err(format!(
+                "transaction {number} outlives the deletion of its topic, at {}",
+                record.physical_offset
+            ));
+        }
         if record.topic != TOPIC {
             transaction.is_prepared = true;
             return Ok(());
@@ -119,7 +132,7 @@ impl Transactions {
         }
         let expected = (self.readable() - 1).to_string();
         let found = record.property(key::INNER_MULTI_QUEUE_OFFSET);
-        if found != Some(&expected) {
+        if !self.changes.are_on && found != Some(&expected) {
             return Err(format!("message {expected} of the lite topic has the number {found:?}"));
         }
         Ok(())
@@ -142,8 +155,12 @@ impl World {
     }
 
     fn send_half(&mut self, member: usize, number: usize) {
-        let properties = format!("TRAN_MSG\u{1}true\u{2}UNIQ_KEY\u{1}{number}\u{2}INNER_MULTI_DISPATCH\u{1}%LMQ%$X$l");
-        let command = self.message((TOPIC, QueueId(0), 1), number.to_string().into_bytes(), Some(&properties));
+        let (to, lite) = match self.transactions.changes.are_on {
+            true => (self.change_topic(member, TOPIC, Asked::Transaction(Purpose::Nothing)), ""),
+            false => ((TOPIC, QueueId(0), 1), "INNER_MULTI_DISPATCH\u{1}%LMQ%$X$l"),
+        };
+        let properties = format!("TRAN_MSG\u{1}true\u{2}UNIQ_KEY\u{1}{number}\u{2}{lite}");
+        let command = self.message(to, number.to_string().into_bytes(), Some(&properties));
         self.ask(member, command, Asked::Transaction(Purpose::Prepare(number)));
     }
 
@@ -232,7 +249,8 @@ impl World {
 /// Commits and checks of one seed.
 fn run(seed: u64, mistake: Option<Mistake>) -> Result<[usize; 2], String> {
     let mut world = world(seed, None);
-    world.transactions = Transactions { are_on: true, mistake, ..Transactions::default() };
+    world.transactions =
+        Transactions { are_on: true, mistake, changes: TopicChanges::of_seed(seed), ..Transactions::default() };
     world.happens(500, Happening::Prepare);
     let outcome = run_world(&mut world);
     let all = &world.transactions.all;

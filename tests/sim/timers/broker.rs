@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use mqcontainer::broker::action::RequestId;
 use mqcontainer::broker::core::Client;
+use mqcontainer::broker::delayed_units;
 use mqcontainer::broker::event::Event;
 use mqcontainer::broker::machine::{Input, Inputs, Machine};
 use mqcontainer::config::{self, Config, Outside};
@@ -110,6 +111,10 @@ impl Broker {
         for scan in wishes.scans {
             self.inputs.push(Input::Event(scan.run(&self.view())));
         }
+        for (level, from) in wishes.reads {
+            let units = delayed_units(&self.view(), level, from, Patience::MayBlock).map_err(|error| error.to_string());
+            self.inputs.push(Input::Event(Event::DelayedRead { level, from, units }));
+        }
         for FileWrite { kind, content, before } in wishes.files {
             let Kind::Table(file) = kind else { continue };
             if let Some(before) = before {
@@ -160,7 +165,7 @@ impl Broker {
         RequestId(self.requests)
     }
 
-    fn answer(&mut self) -> Command {
+    pub fn answer(&mut self) -> Command {
         self.replies.clear();
         self.pass(0);
         self.replies.pop().expect("an answer").1

@@ -1,6 +1,7 @@
 //! Timers of one master: scenes, and seeds with crashes, retention and clocks. Changes of the leader are in `dledger/timers.rs`.
 
 pub mod broker;
+mod topic_changes;
 
 use std::collections::BTreeMap;
 use std::path::Path;
