@@ -142,6 +142,25 @@ async fn an_ordered_group_gets_the_next_message_when_it_is_done_with_the_last() 
 }
 
 #[tokio::test]
+async fn a_drained_broker_stores_the_dead_letter_of_a_message_with_full_properties() {
+    for is_ordered in [true, false] {
+        let cluster = Cluster::with_topic("NORMAL", "").await;
+        cluster.group(serde_json::json!({ "retryMaxTimes": 1, "consumeMessageOrderly": is_ordered })).await;
+        let full = format!("v\u{1}{}", "v".repeat(32_640));
+        cluster.tell_all(send_command(TOPIC, Some(&full), "poison".into())).await;
+        let body = b"brokerPermission=4".to_vec().into();
+        cluster.tell_all(Command { code: request::UPDATE_BROKER_CONFIG, body, ..Command::default() }).await;
+        let client = cluster.client("c").await;
+        for attempt in [1, 2] {
+            let got = client.next(&simple(100)).await;
+            assert_eq!(system(&got).delivery_attempt(), attempt);
+        }
+        assert_eq!(client.receive(&simple(HOUR)).await.0, Code::MessageNotFound);
+        assert_eq!(dead_letters(&cluster).await, ["poison"]);
+    }
+}
+
+#[tokio::test]
 async fn a_poll_ends_by_its_deadline() {
     let cluster = Cluster::with_topic("NORMAL", "grpcClientConsumerMaxLongPollingTimeoutMillis = \"1h\"").await;
     let mut client = cluster.client("c").await;
