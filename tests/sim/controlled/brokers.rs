@@ -84,6 +84,8 @@ impl Broker {
 struct Wishes {
     actions: Vec<Action>,
     jobs: Vec<Job>,
+    /// What must be on disk before the tables of this turn.
+    before_tables: Vec<Before>,
 }
 
 impl Host for Wishes {
@@ -98,7 +100,8 @@ impl Host for Wishes {
         });
     }
 
-    fn persist(&mut self, file: ConfigFile, content: Vec<u8>, _: Option<Before>) {
+    fn persist(&mut self, file: ConfigFile, content: Vec<u8>, before: Option<Before>) {
+        self.before_tables.extend(before);
         self.actions.push(Action::Persist { file, content });
     }
 
@@ -148,6 +151,10 @@ impl World {
         links.log = machine.log_state();
         let (failure, deadline) = (machine.take_failure(), machine.next_deadline());
         self.look_at(broker);
+        for before in wishes.before_tables {
+            // It writes only after the deletion of a topic, and disks do not fail in the worlds that have those.
+            before(&self.brokers[broker].disk).unwrap();
+        }
         wishes.actions.into_iter().for_each(|action| self.act(broker, action));
         for job in wishes.jobs {
             self.on_disk(broker, move |disk| Input::Job(job.run(disk)));

@@ -20,7 +20,7 @@ use crate::pops::admin::{Client, run_seeds};
 const SEEDS: u64 = 3;
 
 /// The client administers until then.
-const ADMINISTERS_UNTIL: i64 = 20_000;
+const ADMINISTERS_UNTIL: i64 = 30_000;
 
 /// A master is killed only when all brokers of its group have run for so long.
 const SETTLED_MILLIS: i64 = 1_500;
