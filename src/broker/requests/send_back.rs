@@ -121,6 +121,13 @@ pub(in crate::broker) fn send_back_found(
     let missing = || Error::MessageNotFound { offset: send_back.at };
     let record = record.ok_or_else(missing)?;
     let message = RecordView::parse(&record, BodyCrc::Trust).map_err(|_| missing())?;
+    // A late retry would look like one of a new topic with that name.
+    let is_deleted = |topic| turn.view.is_deleted_after(topic, message.physical_offset) == Some(true);
+    let retried_topic = message.property(key::RETRY_TOPIC).filter(|_| topic_name::is_retry(message.topic));
+    if is_deleted(retried_topic.unwrap_or(message.topic)) {
+        actions.push(Action::Reply { to: send_back.to, response: super::ok() });
+        return Ok(());
+    }
     let mut properties = message.properties_text().into_owned();
     if properties::get(&properties, key::RETRY_TOPIC).is_none() {
         properties::set(&mut properties, key::RETRY_TOPIC, message.topic);

@@ -275,3 +275,26 @@ fn admin_operations_discard_pull_retries_also_in_their_delay_level() {
         assert_eq!(pull(bench, "g", "%RETRY%g"), expected);
     }
 }
+
+#[test]
+fn a_message_that_is_sent_back_after_its_topic_was_deleted_is_not_retried() {
+    let bench = &mut broker("", &["old"]);
+    delete_topic(bench, "t");
+    bench.create_topic("t");
+    let late = [("offset", "0"), ("group", "g"), ("delayLevel", "1"), ("maxReconsumeTimes", "16")];
+    operate(bench, request::CONSUMER_SEND_MSG_BACK, &late);
+    send_back(bench, "g", ("t", 0), "new");
+    bench.pass(DELAY);
+    assert_eq!(pull(bench, "g", "%RETRY%g"), "new");
+}
+
+#[test]
+fn a_delayed_retry_does_not_outlive_its_group_and_retry_topic() {
+    let bench = &mut broker("", &[]);
+    send_back(bench, "g", ("t", 0), "old");
+    delete_group(bench, "g", true);
+    delete_topic(bench, "%RETRY%g");
+    send_back(bench, "g", ("t", 0), "new");
+    bench.pass(DELAY);
+    assert_eq!(pull(bench, "g", "%RETRY%g"), "new");
+}
