@@ -303,6 +303,8 @@ impl AfterAppend {
 pub enum AfterAppend {
     /// A producer waits.
     Send(Box<super::requests::send::Sent>),
+    /// A record of the journal of lite topics; nobody waits for it.
+    LiteJournal,
     /// A transaction ends, or its half message is copied.
     Transaction(Box<super::transactions::Written>),
     /// A consumer has answered a message.

@@ -291,6 +291,7 @@ impl Core {
             AfterAppend::Marker { term } => self.marked(now, term, result, actions),
             AfterAppend::Table { number, answers } => self.change_appended(now, number, answers, result, actions),
             AfterAppend::Pop(written) => pop::appended(self, written, result, actions),
+            AfterAppend::LiteJournal => lite::journal_appended(&self.turn, result),
             AfterAppend::Offsets { table } => {
                 if result.is_err() {
                     log_offsets_again(&mut self.consumption, &mut self.leadership, &self.turn, &table);
@@ -499,7 +500,7 @@ impl Core {
 
     fn arrived(&mut self, now: Millis, arrivals: Vec<Arrival>, actions: &mut Vec<Action>) {
         for arrival in arrivals {
-            if crate::protocol::lite::split(&arrival.topic).is_some() {
+            if lite::is_lite_or_journal(&arrival.topic) {
                 lite::arrived(self, &arrival);
                 continue;
             }
@@ -561,7 +562,7 @@ impl Core {
         silent.dedup();
         let reason = "no heartbeat for 120 s";
         actions.extend(silent.into_iter().map(|connection| Action::Disconnect { connection, reason }));
-        lite::housekeeping(self, actions);
+        self.lite.housekeeping(&self.turn);
         self.clients.locks.expire(now);
         self.pops.housekeeping();
     }

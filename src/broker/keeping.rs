@@ -30,7 +30,7 @@ impl AfterAppend {
     /// Whether the append frees an old file, so that it is taken also while the disk is too full for sends.
     pub(super) fn copies_forward(&self) -> bool {
         match self {
-            AfterAppend::Timer { .. } | AfterAppend::Tombstone { .. } => true,
+            AfterAppend::Timer { .. } | AfterAppend::Tombstone { .. } | AfterAppend::LiteJournal => true,
             AfterAppend::Pop(written) => written.is_essential(),
             AfterAppend::Transaction(written) => written.copies_forward(),
             _ => false,

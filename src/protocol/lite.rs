@@ -19,6 +19,11 @@ pub fn split(queue: &str) -> Option<(&str, &str)> {
     (is_name(parent) && is_name(name) && queue.len() <= QUEUE_BYTES_MAX).then_some((parent, name))
 }
 
+/// The parent topic of what [`queue_name`] makes of an empty name.
+pub(crate) fn parent_of_prefix(prefix: &str) -> Option<&str> {
+    prefix.strip_prefix(PREFIX)?.strip_suffix('$')
+}
+
 /// The topic in the broker's table to which a queue belongs: the parent, or itself.
 #[must_use]
 pub fn topic_of(queue: &str) -> &str {

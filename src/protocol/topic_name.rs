@@ -66,6 +66,11 @@ pub const DLEDGER_TABLES: &str = "rmq_sys_dledger_tables";
 pub const DLEDGER_OFFSETS: &str = "rmq_sys_dledger_offsets";
 /// One message for each deletion of a topic. Not in the table of topics; Java and older releases pass it over.
 pub const TOPIC_TOMBSTONES: &str = "rmq_sys_topic_tombstones";
+/// Deletions of lite topics and evictions of their subscribers. Not in the table of topics; Java and older releases
+/// pass it over.
+pub const LITE_JOURNAL: &str = "rmq_sys_lite_journal";
+/// The group whose offset says how many of those deletions a table of consumer offsets reflects.
+pub const LITE_JOURNAL_GROUP: &str = "CID_RMQ_SYS_LITE_JOURNAL";
 /// Replies to requests, after the cluster and an underscore.
 pub const REPLY_SUFFIX: &str = "REPLY_TOPIC";
 
@@ -84,8 +89,9 @@ const SYSTEM: [&str; 12] = [
     ROCKSDB_OFFSET,
 ];
 
-const NOT_TO_SEND: [&str; 13] = [
+const NOT_TO_SEND: [&str; 14] = [
     TOPIC_TOMBSTONES,
+    LITE_JOURNAL,
     TIMER_PROGRESS,
     SCHEDULE,
     TRANSACTION_HALF,

@@ -249,6 +249,18 @@ impl Queue {
         QueueOffset(self.lock().next)
     }
 
+    /// The next number, if this store may have counted messages that lie behind the record being dispatched.
+    pub(super) fn assigned_ahead(&self, numbering: Numbering) -> Option<QueueOffset> {
+        let state = self.lock();
+        let is_ahead = match numbering {
+            Numbering::Followed | Numbering::Recovered => false,
+            Numbering::Own => state.next != state.max(),
+            // A former master may have begun the queue again and reached the same number.
+            Numbering::Inherited => state.next != state.max() || state.is_counted,
+        };
+        is_ahead.then_some(QueueOffset(state.next))
+    }
+
     /// Takes back the newest assignment: its message was not written.
     pub(super) fn unassign(&self, offset: QueueOffset) {
         let mut state = self.lock();

@@ -11,6 +11,7 @@ use super::damage;
 use super::index::Key;
 use super::layout;
 use super::lite;
+use super::lite_deletions;
 use super::shared::Shared;
 use crate::config::DelayLevels;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset, millis};
@@ -89,12 +90,16 @@ pub(super) fn is_change(shared: &Shared, record: &RecordView<'_>) -> bool {
     shared.options.commits.is_some() && matches!(record.topic, topic_name::DLEDGER_TABLES | topic_name::DLEDGER_OFFSETS)
 }
 
-/// Forgets the queues of the topic that such a record deletes: its older messages are dispatched, and what follows them counts from 0 again.
-/// The topic, and how many units memory held of it; its files are still to be deleted.
-pub(super) fn forget_gone(shared: &Shared, change: &RecordView<'_>) -> Option<(String, usize)> {
-    let topic = change.property(key::GONE_TOPIC).filter(|topic| layout::check_topic(topic).is_ok())?;
-    let units = shared.queues.remove(topic).iter().map(|queue| queue.delete()).sum();
-    Some((topic.to_owned(), units))
+/// Forgets the queues that a record deletes, those of a topic of a DLedger group or of lite topics: their older messages
+/// are dispatched, and what follows them counts from 0 again. Returns each topic with the number of units that memory
+/// held of it; their files are still to be deleted.
+pub(super) fn forget_gone(shared: &Shared, record: &RecordView<'_>, numbering: Numbering) -> Vec<(String, usize)> {
+    if !is_change(shared, record) {
+        return lite_deletions::apply(shared, record, numbering);
+    }
+    let topic = record.property(key::GONE_TOPIC).filter(|topic| layout::check_topic(topic).is_ok());
+    let forget = |topic: &str| (topic.to_owned(), shared.queues.remove(topic).iter().map(|queue| queue.delete()).sum());
+    topic.map(forget).into_iter().collect()
 }
 
 /// Adds a record to its queue, which may be `known` since the record was written, and to the index.
@@ -139,7 +144,11 @@ impl Digest {
         let labels = Labels::of(properties);
         let is_special = matches!(
             topic,
-            SCHEDULE_TOPIC | topic_name::DLEDGER_TABLES | topic_name::DLEDGER_OFFSETS | topic_name::TOPIC_TOMBSTONES
+            SCHEDULE_TOPIC
+                | topic_name::DLEDGER_TABLES
+                | topic_name::DLEDGER_OFFSETS
+                | topic_name::TOPIC_TOMBSTONES
+                | topic_name::LITE_JOURNAL
         );
         let is_plain = !is_special && lite::named(topic, properties).is_none();
         let tags_code = java_hash::tags_code(labels.tags);

@@ -87,7 +87,7 @@ pub(super) struct News<'a> {
     pub(super) restarted: Vec<Arc<Queue>>,
     /// Changes of the tables of the group to which the log belongs: where each record starts, and the record.
     pub(super) changes: &'a mut Vec<(PhysicalOffset, Bytes)>,
-    /// Topics that they have deleted: the files of their queues are to go.
+    /// Topics that records have deleted: the files of their queues are to go.
     pub(super) gone: Vec<String>,
 }
 
@@ -102,13 +102,13 @@ impl News<'_> {
         }
     }
 
-    /// A change of the tables was dispatched.
-    fn change(&mut self, shared: &Shared, change: &RecordView<'_>, bytes: Bytes) {
+    /// A record was dispatched that may change the tables or delete queues.
+    fn note_changes(&mut self, shared: &Shared, record: &RecordView<'_>, bytes: &Bytes, numbering: Numbering) {
         // What is left of a damaged one may read as another change.
-        if !damage::is_lost(change) {
-            self.changes.push((change.physical_offset, bytes));
+        if dispatch::is_change(shared, record) && !damage::is_lost(record) {
+            self.changes.push((record.physical_offset, bytes.slice(..record.bytes.len())));
         }
-        if let Some((topic, units)) = dispatch::forget_gone(shared, change) {
+        for (topic, units) in dispatch::forget_gone(shared, record, numbering) {
             self.grown -= units.cast_signed();
             self.gone.push(topic);
         }
@@ -210,9 +210,7 @@ impl Follow {
                     if record.topic == topic_name::TOPIC_TOMBSTONES {
                         shared.tombstones.add(&record, shared.log.first());
                     }
-                    if dispatch::is_change(shared, &record) {
-                        news.change(shared, &record, bytes.slice(..record.bytes.len()));
-                    }
+                    news.note_changes(shared, &record, &bytes, numbers.of(position));
                     self.pass(i64::try_from(record.bytes.len()).unwrap_or(0), record.store_timestamp);
                     room -= 1;
                 }

@@ -89,9 +89,9 @@ impl View {
         topics(&self.shared) < limit || self.shared.queues.get(queue, LITE_QUEUE).is_some()
     }
 
-    /// Where such a queue ends with the messages that are written and cannot be read yet.
+    /// Tells such a queue from an earlier or later one of the same name, as long as the store is open.
     #[must_use]
-    pub fn lite_assigned(&self, queue: &str) -> Option<QueueOffset> {
-        self.shared.queues.get(queue, LITE_QUEUE).map(|queue| queue.assigned())
+    pub fn lite_serial(&self, queue: &str) -> Option<u64> {
+        self.shared.queues.get(queue, LITE_QUEUE).map(|queue| queue.serial)
     }
 }

@@ -170,7 +170,8 @@ impl Core {
             self.catalogue.topics.lead(self.turn.time.wall, term.0.into());
             // Offsets travel beside the log, and may have come further.
             let (topics, view) = (&self.catalogue.topics, &self.turn.view);
-            self.consumption.offsets.lower(|topic, queue| topics.get(topic).map(|_| view.next_number(topic, queue)));
+            let is_known = |topic: &str| topics.get(crate::protocol::lite::topic_of(topic)).is_some();
+            self.consumption.offsets.lower(|topic, queue| is_known(topic).then(|| view.next_number(topic, queue)));
             self.lead_group(self.turn.time.wall, term, actions);
         }
     }

@@ -2,35 +2,84 @@
 
 use std::sync::Arc;
 
+use super::acks::InheritedHandles;
+use super::journal::Journal;
 use super::popping::Poll;
 use super::settings::{self, Group};
+use super::subscribing::SubscriptionRequest;
 use super::subscriptions::Consumer;
 use super::{Found, Lite, Parts, What};
 use crate::broker::action::{Action, RequestId};
-use crate::broker::answers::ok;
 use crate::broker::consumption::offsets::TopicGroup;
 use crate::broker::core::Core;
 use crate::broker::error::Error;
 use crate::broker::requests::{Outcome, lookup};
+use crate::broker::turn::Turn;
 use crate::protocol::body::lite::LiteSubscriptions;
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::headers::lite::PopLiteRequest;
-use crate::protocol::headers::pop::{
-    AckRequest, ChangeInvisibleRequest, ChangeInvisibleResponse, ExactHandle, LeaseTime,
-};
-use crate::protocol::ids::QueueOffset;
-use crate::protocol::pop::{BATCH_MAX, Handle, ORDERED_REVIVE_QUEUE};
+use crate::protocol::headers::pop::{AckRequest, LeaseTime};
+use crate::protocol::pop::BATCH_MAX;
 use crate::protocol::sys_flag::perm;
+use crate::protocol::{lite, topic_name};
 use crate::remoting::ConnectionId;
-use crate::store::{Arrival, LITE_QUEUE};
+use crate::store::{Appended, Arrival, LITE_QUEUE};
 
 /// A poll is held no longer.
 const POLL_MILLIS_MAX: i64 = 120_000;
 
-fn split<'a>(core: &'a mut Core, actions: &'a mut Vec<Action>) -> (&'a mut Lite, Parts<'a>) {
-    let Core { lite, turn, catalogue, consumption, stats, .. } = core;
-    (lite, Parts { turn, catalogue, offsets: &mut consumption.offsets, stats, actions })
+/// The state of lite topics, brought in line with the broker's role, and the parts that it needs.
+pub(super) fn split<'a>(core: &'a mut Core, actions: &'a mut Vec<Action>) -> (&'a mut Lite, Parts<'a>) {
+    let Core { lite, turn, catalogue, consumption, stats, leadership, .. } = core;
+    let is_serving = leadership.begins_deliveries(turn);
+    let mut parts = Parts { turn, catalogue, offsets: &mut consumption.offsets, stats, actions };
+    if lite.is_serving != is_serving {
+        lite.begin_term(&mut parts, is_serving);
+    }
+    (lite, parts)
+}
+
+impl Lite {
+    /// The broker begins or ceases to serve consumers. Nothing in memory outlasts that.
+    fn begin_term(&mut self, parts: &mut Parts<'_>, is_serving: bool) {
+        self.release(parts, None);
+        let mut clock = self.leases.clock;
+        clock.tick();
+        *self = Lite { term: self.term + 1, is_serving, ..Lite::default() };
+        self.leases.clock = clock;
+        if is_serving {
+            let now = parts.turn.time;
+            self.journal = Journal::begin(&parts.turn.view, now.steady);
+            self.inherited = InheritedHandles::before(self.leases.clock.read(now.wall));
+            self.replay(parts);
+        }
+    }
+
+    /// Answers the waiting requests of one connection, or all.
+    fn release(&mut self, parts: &mut Parts<'_>, connection: Option<ConnectionId>) {
+        let is_meant = |of: ConnectionId| connection.is_none_or(|closed| closed == of);
+        self.polls.release(parts, |_, poll| is_meant(poll.connection));
+        for request in self.deferred.extract_if(.., |request| is_meant(request.connection)) {
+            parts.actions.push(Action::Reply { to: request.to, response: not_serving(parts.turn).to_response() });
+        }
+    }
+
+    /// Forgets silent clients, and the leases that nobody is left to take.
+    pub(in crate::broker) fn housekeeping(&mut self, turn: &Turn) {
+        let (now, limit) = (turn.time.steady, turn.config.lite.silence_millis);
+        self.subscriptions.housekeeping(|subscriber| now.since(subscriber.heard.steady) > limit);
+        let abandoned = self.leases.pairs().filter(|pair| {
+            !self.leases.blocks(pair, now) && self.subscriptions.consumers_of(&pair.topic, Some(&pair.group)).is_empty()
+        });
+        for pair in abandoned.cloned().collect::<Vec<_>>() {
+            self.leases.revoke(&pair);
+        }
+    }
+}
+
+fn not_serving(turn: &Turn) -> Error {
+    Error::SlaveNotWritable { broker: turn.identity.name.clone() }
 }
 
 /// Whether a request is about lite topics.
@@ -54,11 +103,10 @@ pub(in crate::broker) fn request(
     command: &Command,
     actions: &mut Vec<Action>,
 ) -> Result<Outcome, Error> {
-    let delivers = core.leadership.begins_deliveries(&core.turn);
     let (lite, parts) = &mut split(core, actions);
     match command.code {
         request::GET_BROKER_LITE_INFO..=request::TRIGGER_LITE_DISPATCH => lite.inform(parts, to, command),
-        _ if !delivers => Err(Error::SlaveNotWritable { broker: parts.turn.identity.name.clone() }),
+        _ if !lite.is_serving => Err(not_serving(parts.turn)),
         request::POP_LITE_MESSAGE => {
             let header = PopLiteRequest::decode(&command.ext)?;
             let invisible_time = LeaseTime::decode(&command.ext)?.lease_time.unwrap_or(header.invisible_time);
@@ -66,12 +114,12 @@ pub(in crate::broker) fn request(
             lite.poll(parts, consumer, poll);
             Ok(Outcome::Later)
         }
-        request::ACK_MESSAGE => Ok(lite.acknowledge(parts, &AckRequest::decode(&command.ext)?)?.into()),
+        request::ACK_MESSAGE => lite.acknowledge(parts, to, &AckRequest::decode(&command.ext)?),
         request::CHANGE_MESSAGE_INVISIBLETIME => Ok(lite.postpone(parts, command)?.into()),
         _ => {
-            let wishes: LiteSubscriptions = lookup::body(command)?;
-            wishes.subscription_set.iter().try_for_each(|wish| lite.subscribe(parts, connection, wish))?;
-            Ok(ok().into())
+            let changes = lookup::body::<LiteSubscriptions>(command)?.subscription_set;
+            lite.subscribe(parts, SubscriptionRequest { to, connection, changes, positions: Vec::new() });
+            Ok(Outcome::Later)
         }
     }
 }
@@ -112,63 +160,19 @@ fn check_poll(
     Ok((Consumer { group: Arc::clone(group.name), client: header.client_id.into() }, poll))
 }
 
-/// The queue and the group of a message that a consumer names.
-fn holder(
-    parts: &Parts<'_>,
-    group: &str,
-    (topic, name): (&str, Option<&str>),
-    offset: QueueOffset,
-) -> Result<TopicGroup, Error> {
-    let group = Arc::clone(Group::bound_to(parts.catalogue, group, topic)?.name);
-    let topic = settings::queue(topic, name.unwrap_or_default())?;
-    if offset >= parts.turn.view.queue_range(&topic, LITE_QUEUE).max {
-        return Err(Error::NoMessage { reason: format!("the lite topic has no message {offset}") });
-    }
-    Ok(TopicGroup { topic, group })
+/// Whether the arrivals of a topic are for [`arrived`].
+pub(in crate::broker) fn is_lite_or_journal(topic: &str) -> bool {
+    lite::split(topic).is_some() || topic == topic_name::LITE_JOURNAL
 }
 
-impl Lite {
-    fn acknowledge(&mut self, parts: &mut Parts<'_>, header: &AckRequest<'_>) -> Result<Command, Error> {
-        let pair = holder(parts, header.consumer_group, (header.topic, header.lite_topic), header.offset)?;
-        self.change_lease(parts, &pair, None, |lease| lease.held.retain(|held| held.offset != header.offset));
-        // It was handed out before a restart, or by another leader.
-        if parts.offsets.get(&pair.topic, &pair.group, LITE_QUEUE) == Some(header.offset) {
-            parts.offsets.commit(parts.turn.time.wall, &pair.topic, &pair.group, LITE_QUEUE, header.offset + 1);
-        }
-        Ok(ok())
-    }
-
-    fn postpone(&mut self, parts: &mut Parts<'_>, command: &Command) -> Result<Command, Error> {
-        let header = ChangeInvisibleRequest::decode(&command.ext)?;
-        let pair = holder(parts, header.consumer_group, (header.topic, header.lite_topic), header.offset)?;
-        let held = self.leases.get(&pair).and_then(|lease| lease.held.iter().find(|held| held.offset == header.offset));
-        let is_newest = held
-            .is_some_and(|held| Handle::parse(header.extra_info).is_ok_and(|handle| handle.pop_time == held.popped));
-        if ExactHandle::decode(&command.ext)?.exact_handle && !is_newest {
-            return Err(Error::NoMessage { reason: "the message was acknowledged, or has a newer handle".to_owned() });
-        }
-        let now = parts.turn.time;
-        let visible = now.steady.plus(header.invisible_time);
-        self.change_lease(parts, &pair, None, |lease| {
-            let Some(held) = lease.held.iter_mut().find(|held| held.offset == header.offset) else { return };
-            (held.visible, held.popped) = (visible, now.wall);
-            if header.suspend {
-                lease.suspend(visible);
-            }
-        });
-        let mut answer = ok();
-        ChangeInvisibleResponse {
-            pop_time: now.wall,
-            invisible_time: header.invisible_time,
-            revive_qid: ORDERED_REVIVE_QUEUE,
-        }
-        .encode(&mut answer.ext);
-        Ok(answer)
-    }
-}
-
-/// A message can be read in the queue of a lite topic.
+/// A message can be read in the queue of a lite topic, or in the journal.
 pub(in crate::broker) fn arrived(core: &mut Core, arrival: &Arrival) {
+    if *arrival.topic == *topic_name::LITE_JOURNAL {
+        if core.lite.is_serving {
+            core.lite.journal.arrived(arrival.queue, core.turn.time.steady);
+        }
+        return;
+    }
     if !core.leadership.delivers(&core.turn) {
         return;
     }
@@ -189,7 +193,7 @@ pub(in crate::broker) fn arrived(core: &mut Core, arrival: &Arrival) {
             LITE_QUEUE,
             arrival.queue_offset,
         );
-        core.lite.leases.remove(&pair);
+        core.lite.leases.revoke(&pair);
     }
     core.lite.subscriptions.hint(&arrival.topic, None);
 }
@@ -199,35 +203,56 @@ pub(in crate::broker) fn found(core: &mut Core, Found(what): Found, actions: &mu
     let (lite, parts) = &mut split(core, actions);
     match what {
         What::Popped(popped) => lite.popped(parts, popped),
-        What::Expired(queues) => lite.delete(parts, queues),
+        What::InheritedAck(ack, is_same_message) => lite.acknowledge_inherited(parts, ack, is_same_message),
         What::Answer(to, response) => parts.actions.push(Action::Reply { to, response: *response }),
+        What::Subscription(request) if lite.is_serving => lite.subscribe(parts, request),
+        What::Subscription(SubscriptionRequest { to, .. }) => {
+            parts.actions.push(Action::Reply { to, response: not_serving(parts.turn).to_response() });
+        }
+        What::Reset(search, found) => {
+            let to = search.to;
+            let outcome = match found {
+                Ok(found) if lite.is_serving => lite.reset(parts, search, found),
+                Ok(_) => Err(not_serving(parts.turn)),
+                Err(reason) => Err(Error::Read { reason }),
+            };
+            parts.actions.extend(outcome.err().map(|error| Action::Reply { to, response: error.to_response() }));
+        }
+        What::Expired(term, _) | What::Replayed(term, _) | What::Listed(term, ..) if term != lite.term => {}
+        What::Expired(_, queues) => lite.expire(parts, queues),
+        What::Replayed(_, found) => lite.replayed(parts, found),
+        What::Listed(_, wildcard, queues) => {
+            lite.listings -= 1;
+            lite.subscriptions.listed(&wildcard, queues);
+        }
     }
 }
 
-/// Serves the polls that wait.
+/// A record of the journal was written, or refused.
+pub(in crate::broker) fn journal_appended(turn: &Turn, result: Result<Appended, Error>) {
+    if let Err(error) = result {
+        tracing::warn!(broker = %turn.identity, %error, "the journal of lite topics was not written; an expiry is tried again, an eviction holds until the next restart or failover");
+    }
+}
+
+/// Does what is due, and serves the polls that wait.
 pub(in crate::broker) fn upkeep(core: &mut Core, actions: &mut Vec<Action>) {
-    if core.lite.subscriptions.subscribers.is_empty() && core.lite.next_deadline().is_none() {
+    let (lite, parts) = &mut split(core, actions);
+    if !lite.is_serving {
         return;
     }
-    let delivers = core.leadership.begins_deliveries(&core.turn);
-    let (lite, mut parts) = split(core, actions);
-    if delivers {
-        lite.serve(&mut parts);
-    } else {
-        lite.polls.release(&mut parts, None);
-        *lite = Lite::default();
+    lite.replay(parts);
+    if lite.journal.is_replayed() {
+        for request in std::mem::take(&mut lite.deferred) {
+            lite.subscribe(parts, request);
+        }
+        lite.sweep(parts);
     }
+    lite.serve(parts);
 }
 
 /// A connection has closed; with none, the broker stops.
 pub(in crate::broker) fn closed(core: &mut Core, connection: Option<ConnectionId>, actions: &mut Vec<Action>) {
     let (lite, parts) = &mut split(core, actions);
-    lite.polls.release(parts, connection);
-}
-
-/// Forgets silent clients and old queues.
-pub(in crate::broker) fn housekeeping(core: &mut Core, actions: &mut Vec<Action>) {
-    let (lite, parts) = &mut split(core, actions);
-    lite.forget_silent(parts);
-    lite.sweep(parts);
+    lite.release(parts, connection);
 }

@@ -1,28 +1,43 @@
-//! Lite topics that nobody sends to go, consumed or not, and so do silent clients (Java: `LiteLifecycleManager`).
+//! Lite topics that nobody sends to expire, consumed or not (Java: `LiteLifecycleManager`).
 //!
-//! Each copy of a log decides by itself. A queue that is made again counts from 0, which a follower that still has the old one takes as it
-//! does for any topic.
+//! Only the leader decides, and it deletes nothing itself: it writes the decision to the journal, from which every
+//! replica carries it out (`store/lite_deletions.rs`).
 
 use std::sync::Arc;
 
-use super::subscriptions::Queues;
-use super::{Lite, Parts, What, settings};
+use super::{Lite, Parts, What, journal, settings};
 use crate::broker::action::Action;
-use crate::broker::consumption::offsets::TopicGroup;
 use crate::broker::event::Event;
 use crate::broker::scan::Scan;
-use crate::protocol::ids::{Millis, QueueOffset};
-use crate::store::{LITE_QUEUE, Patience, ReadError, View};
+use crate::protocol::ids::{Millis, Moment, QueueOffset};
+use crate::store::{LITE_DELETIONS, LITE_QUEUE, LiteDeletion, Patience, ReadError, View};
 
-/// Queues that go at a time; the next ones follow with the next housekeeping.
+/// Queues that one sweep deletes.
 const EXPIRED_MAX: usize = 1_000;
+/// The longest pause after a sweep that has found so many.
+const BACKLOG_PAUSE_MILLIS: i64 = 10_000;
 
-/// A queue, and where it ended when it was found to be old.
-pub(super) type Expired = (Arc<str>, QueueOffset);
+/// When the leader looks at the age of its lite topics.
+#[derive(Debug, Default)]
+pub(super) struct Sweeps {
+    next: Moment,
+    is_running: bool,
+}
 
-/// Parents, and before when the last message of a lite topic of theirs is too old.
+/// A queue that was found to be old.
 #[derive(Debug)]
-struct Sweep(Vec<(Arc<str>, Millis)>);
+pub(super) struct Expired {
+    queue: Arc<str>,
+    serial: u64,
+    end: QueueOffset,
+}
+
+#[derive(Debug)]
+struct Sweep {
+    term: u64,
+    /// Parent topics, and before when the last message of a lite topic of theirs is too old.
+    parents: Vec<(Arc<str>, Millis)>,
+}
 
 impl Scan for Sweep {
     fn read(&self, view: &View, patience: Patience) -> Result<Event, ReadError> {
@@ -31,80 +46,63 @@ impl Scan for Sweep {
             return Err(ReadError::WouldBlock);
         }
         let mut expired = Vec::new();
-        for (parent, before) in &self.0 {
+        for (parent, before) in &self.parents {
             for queue in view.lite_queues(Some(parent)) {
+                let Some(serial) = view.lite_serial(&queue).filter(|_| expired.len() < EXPIRED_MAX) else { continue };
                 let end = view.queue_range(&queue, LITE_QUEUE).max;
-                if expired.len() < EXPIRED_MAX
-                    && view.store_time(&queue, LITE_QUEUE, end + -1, patience)? < Some(*before)
-                {
-                    expired.push((queue, end));
+                if view.store_time(&queue, LITE_QUEUE, end + -1, patience)? < Some(*before) {
+                    expired.push(Expired { queue, serial, end });
                 }
             }
         }
-        Ok(What::Expired(expired).into())
+        Ok(What::Expired(self.term, expired).into())
     }
 
     fn failed(&self, reason: String) -> Event {
-        tracing::warn!(reason, "lite topics not looked at for their age, will be tried again");
-        What::Expired(Vec::new()).into()
+        tracing::warn!(reason, "the age of lite topics cannot be read; the next check tries again");
+        What::Expired(self.term, Vec::new()).into()
     }
 }
 
 impl Lite {
+    /// Starts a sweep if one is due.
     pub(super) fn sweep(&mut self, parts: &mut Parts<'_>) {
-        let (now, options) = (parts.turn.time, &parts.turn.config.lite);
+        let (now, options, view) = (parts.turn.time, &parts.turn.config.lite, &parts.turn.view);
         let is_young = now.steady.since(parts.turn.started.steady) < options.life_millis_min;
-        if is_young || now.steady < self.next_sweep {
+        if is_young || now.steady < self.sweeps.next || self.sweeps.is_running || parts.turn.is_slave() {
             return;
         }
-        self.next_sweep = now.steady.plus(options.sweep_millis);
+        // Behind a deletion that is not dispatched yet, a name may already stand for another queue.
+        if !self.journal.has_inherited(view) || journal::is_pending(view, LITE_DELETIONS) {
+            return;
+        }
+        self.sweeps.next = now.steady.plus(options.sweep_millis);
         let parents = parts.catalogue.topics.iter().filter(|(_, config)| settings::is_parent(config));
         let lives = parents.map(|(name, config)| (name, settings::expiration_minutes(config).saturating_mul(60_000)));
         let mortal = lives.filter(|(_, life)| *life > 0);
-        let sweep = Sweep(
-            mortal.map(|(name, life)| (Arc::clone(name), now.wall.plus(-life.max(options.life_millis_min)))).collect(),
-        );
-        if !sweep.0.is_empty() {
-            parts.actions.push(Action::Scan(Arc::new(sweep)));
+        let parents: Vec<_> =
+            mortal.map(|(name, life)| (Arc::clone(name), now.wall.plus(-life.max(options.life_millis_min)))).collect();
+        if !parents.is_empty() {
+            self.sweeps.is_running = true;
+            parts.actions.push(Action::Scan(Arc::new(Sweep { term: self.term, parents })));
         }
     }
 
-    /// Deletes those that have got no message since. Subscriptions stay, for the next message makes the queue again.
-    pub(super) fn delete(&mut self, parts: &mut Parts<'_>, expired: Vec<Expired>) {
+    /// Records the expiry of those that have got no message since. Subscriptions stay, for the next message makes the
+    /// queue again.
+    pub(super) fn expire(&mut self, parts: &mut Parts<'_>, mut expired: Vec<Expired>) {
+        let turn = parts.turn;
+        self.sweeps.is_running = false;
         if expired.len() == EXPIRED_MAX {
-            self.next_sweep = parts.turn.time.steady;
+            self.sweeps.next = self.sweeps.next.min(turn.time.steady.plus(BACKLOG_PAUSE_MILLIS));
         }
-        let unchanged = expired.into_iter().filter(|(queue, end)| parts.turn.view.lite_assigned(queue) == Some(*end));
-        let gone: Queues = unchanged.map(|(queue, _)| queue).collect();
-        if gone.is_empty() {
-            return;
-        }
-        tracing::info!(broker = %parts.turn.identity, count = gone.len(), "lite topics have expired");
-        parts.offsets.retain(parts.turn.time.wall, |pair| !gone.contains(&pair.topic));
-        self.forget_leases(|_, pair| gone.contains(&pair.topic));
-        parts.actions.extend(gone.into_iter().map(|topic| Action::DeleteTopic { topic }));
-    }
-
-    /// The leases of a topic that is deleted go with it.
-    pub(in crate::broker) fn forget_topic(&mut self, topic: &str) {
-        self.forget_leases(|_, pair| crate::protocol::lite::topic_of(&pair.topic) == topic);
-    }
-
-    pub(super) fn forget_silent(&mut self, parts: &Parts<'_>) {
-        let (now, limit) = (parts.turn.time.steady, parts.turn.config.lite.silence_millis);
-        let silent =
-            self.subscriptions.subscribers.iter().filter(|(_, subscriber)| now.since(subscriber.heard.steady) > limit);
-        for consumer in silent.map(|(consumer, _)| consumer.clone()).collect::<Vec<_>>() {
-            self.subscriptions.remove_all(&consumer);
-        }
-        self.forget_leases(|lite, pair| {
-            !lite.leases.blocks(pair, now) && lite.subscriptions.consumers_of(&pair.topic, Some(&pair.group)).is_empty()
+        expired.retain(|Expired { queue, serial, end }| {
+            turn.view.lite_serial(queue) == Some(*serial) && turn.view.next_number(queue, LITE_QUEUE) == *end
         });
-    }
-
-    fn forget_leases(&mut self, goes: impl Fn(&Lite, &TopicGroup) -> bool) {
-        for pair in self.leases.pairs().filter(|pair| goes(self, pair)).cloned().collect::<Vec<_>>() {
-            self.leases.remove(&pair);
+        if !expired.is_empty() {
+            tracing::info!(broker = %turn.identity, count = expired.len(), "lite topics have expired");
+            let lines = expired.iter().map(|old| LiteDeletion::Expired { queue: &old.queue, end: old.end }.to_string());
+            journal::write(parts, LITE_DELETIONS, lines);
         }
     }
 }

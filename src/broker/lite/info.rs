@@ -52,9 +52,8 @@ impl Lite {
             request::GET_LITE_TOPIC_INFO => self.of_lite_topic(parts, &asked)?,
             request::GET_LITE_GROUP_INFO => of_group(parts, &asked)?,
             _ => {
-                for queue in parts.turn.view.lite_queues(Some(parent_of(parts, asked.group)?)) {
-                    self.subscriptions.hint(&queue, Some(asked.group));
-                }
+                parent_of(parts, asked.group)?;
+                self.subscriptions.hint_group(asked.group);
                 return Ok(ok().into());
             }
         };

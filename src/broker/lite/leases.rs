@@ -1,10 +1,47 @@
 //! The messages of a queue that a group has got and not acknowledged (Java: `MemoryConsumerOrderInfoManager`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use crate::broker::action::RequestId;
 use crate::broker::consumption::offsets::TopicGroup;
 use crate::protocol::ids::{Millis, Moment, QueueOffset};
+
+/// How far pop times may run ahead of the wall clock to stay distinct.
+const CLOCK_LEAD_MILLIS_MAX: i64 = 1_000;
+
+/// Gives out the pop times of handles. A handle says nothing else about its delivery, so two deliveries of one offset
+/// must get different times, even within one millisecond.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct PopClock {
+    time: Millis,
+    is_in_use: bool,
+}
+
+impl PopClock {
+    pub(super) fn read(&mut self, now: Millis) -> Millis {
+        if !(0..=CLOCK_LEAD_MILLIS_MAX).contains(&self.time.since(now)) {
+            self.time = now;
+        }
+        self.is_in_use = true;
+        self.time
+    }
+
+    /// The time for a handle that follows the `newest` one of its delivery.
+    pub(super) fn after(&mut self, newest: Millis, now: Millis) -> Millis {
+        if self.time == newest {
+            self.tick();
+        }
+        self.read(now).max(newest)
+    }
+
+    /// A delivery is over: later handles differ from all that were given out.
+    pub(super) fn tick(&mut self) {
+        if std::mem::take(&mut self.is_in_use) {
+            self.time = self.time.plus(1);
+        }
+    }
+}
 
 /// One message that is out.
 #[derive(Clone, Copy, Debug)]
@@ -13,8 +50,16 @@ pub(super) struct Held {
     /// How often it was handed out, without the times that do not count.
     pub(super) deliveries: u32,
     pub(super) visible: Moment,
-    /// The time in its newest handle.
+    /// The times in the first and in the newest handle of this delivery.
+    pub(super) since: Millis,
     pub(super) popped: Millis,
+}
+
+impl Held {
+    /// Whether a handle names this delivery.
+    pub(super) fn is(&self, offset: QueueOffset, pop_time: Millis) -> bool {
+        self.offset == offset && (self.since..=self.popped).contains(&pop_time)
+    }
 }
 
 /// Messages that were handed out together.
@@ -24,8 +69,9 @@ pub(super) struct Lease {
     pub(super) held: Vec<Held>,
     /// Behind the last of all.
     pub(super) end: QueueOffset,
-    /// The poll that got them.
+    /// The poll that got them, and its client.
     pub(super) poll: RequestId,
+    pub(super) client: Arc<str>,
 }
 
 impl Lease {
@@ -52,6 +98,7 @@ pub(super) struct Leases {
     /// Also those that are over: they know how often their messages came.
     all: BTreeMap<TopicGroup, Lease>,
     running: BTreeSet<(Moment, TopicGroup)>,
+    pub(super) clock: PopClock,
 }
 
 impl Leases {
@@ -81,6 +128,25 @@ impl Leases {
         Some(lease)
     }
 
+    /// Ends a lease, so that no handle given out so far counts for its queue.
+    pub(super) fn revoke(&mut self, pair: &TopicGroup) {
+        self.remove(pair);
+        self.clock.tick();
+    }
+
+    pub(super) fn revoke_unless_held_by(&mut self, pair: &TopicGroup, client: &str) {
+        if self.get(pair).is_some_and(|lease| *lease.client != *client) {
+            self.revoke(pair);
+        }
+    }
+
+    pub(super) fn revoke_all(&mut self, ends: impl Fn(&TopicGroup) -> bool) {
+        for pair in self.pairs().filter(|pair| ends(pair)).cloned().collect::<Vec<_>>() {
+            self.remove(&pair);
+        }
+        self.clock.tick();
+    }
+
     pub(super) fn next_deadline(&self) -> Option<Moment> {
         self.running.first().map(|(until, _)| *until)
     }
@@ -88,6 +154,7 @@ impl Leases {
     /// One whose time has run out, once.
     pub(super) fn next_over(&mut self, now: Moment) -> Option<TopicGroup> {
         self.next_deadline().filter(|until| *until <= now)?;
+        self.clock.tick();
         self.running.pop_first().map(|(_, pair)| pair)
     }
 }

@@ -8,17 +8,26 @@
 //! popping.rs        a poll of that client --> lease --> read --> answer <----'
 //! ```
 //!
-//! As in Java, subscriptions and leases are in memory only: clients repeat the first every 30 s, and after a restart or at another leader a
-//! group goes on from its consumer offset. `expiry.rs` deletes queues that nobody sends to; `info.rs` answers mqadmin.
+//! As in Java, subscriptions and leases are in memory only: clients repeat the first every 30 s, and after a restart or
+//! at another leader a group goes on from its consumer offset. What the next leader must know goes through the log
+//! (`journal.rs`): which lite topics have expired (`expiry.rs`) and which clients were evicted (`evictions.rs`).
+//! `acks.rs` checks handles, `seeking.rs` and `admin.rs` move and delete, and `info.rs` answers mqadmin.
 //!
-//! Invariants: a group has at most one lease of a queue, and gets nothing behind it while it lasts; its offset passes only what was acknowledged or is
-//! gone; whatever lets a queue give messages again leaves a hint.
+//! Invariants: a group has at most one lease of a queue, and gets nothing behind it while it lasts; its offset passes
+//! only what was acknowledged or is gone; whatever lets a queue give messages again leaves a hint; nothing is handed out
+//! while the offsets do not reflect every dispatched deletion.
 
+mod acks;
+mod admin;
 mod entry;
+mod evictions;
 mod expiry;
+mod hints;
 mod info;
+mod journal;
 mod leases;
 mod popping;
+mod seeking;
 mod settings;
 mod subscribing;
 mod subscriptions;
@@ -27,7 +36,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use super::action::{Action, RequestId};
+use super::action::{Action, OffsetSearch, RequestId};
 use super::catalogue::Catalogue;
 use super::consumption::leases::InFlight;
 use super::consumption::offsets::{ConsumerOffsets, TopicGroup};
@@ -38,17 +47,30 @@ use crate::protocol::command::Command;
 use crate::protocol::ids::{Moment, QueueId};
 use crate::store::LITE_QUEUE;
 
-pub(super) use entry::{arrived, closed, found, housekeeping, is_meant, request, upkeep};
+pub(super) use admin::{clone_offsets, delete_group, delete_parent, is_bound, reset_offsets};
+pub(super) use entry::{arrived, closed, found, is_lite_or_journal, is_meant, journal_appended, request, upkeep};
 pub(super) use settings::route;
 
 /// What a broker knows of the consumers of lite topics.
 #[derive(Default)]
 pub struct Lite {
+    /// Whether the broker hands out messages: as the leader, or as a slave that acts for its master.
+    is_serving: bool,
+    /// Counts the changes of that, so that a read from before one is recognised.
+    term: u64,
+    journal: journal::Journal,
     subscriptions: subscriptions::Subscriptions,
+    /// Requests that wait for the journal to be replayed; admission bounds them.
+    deferred: Vec<subscribing::SubscriptionRequest>,
+    evictions: evictions::Evictions,
     leases: leases::Leases,
+    inherited: acks::InheritedHandles,
     polls: popping::Polls,
-    /// When queues are looked at for their age.
-    next_sweep: Moment,
+    /// Listings for wildcard groups that are running.
+    listings: usize,
+    /// Queues that were examined for polls in this term.
+    examined: usize,
+    sweeps: expiry::Sweeps,
 }
 
 impl Lite {
@@ -59,12 +81,13 @@ impl Lite {
         Some([(LITE_QUEUE, held)].into())
     }
 
-    /// When a poll or a lease is over; at once after a hint that came late in a turn.
+    /// When a poll or a lease is over, or the journal is to be read; at once after a hint that came late in a turn.
     pub(super) fn next_deadline(&self) -> Option<Moment> {
-        if !self.subscriptions.roused.is_empty() {
+        if self.journal.is_replayed() && !self.subscriptions.roused.is_empty() {
             return Some(Moment(0));
         }
-        self.polls.next_deadline().into_iter().chain(self.leases.next_deadline()).min()
+        let poll = self.polls.next_deadline().map(|until| until.plus(self.poll_grace_millis()));
+        [poll, self.leases.next_deadline(), self.journal.next_deadline()].into_iter().flatten().min()
     }
 }
 
@@ -92,7 +115,13 @@ impl Found {
 #[derive(Debug)]
 enum What {
     Popped(popping::Popped),
-    Expired(Vec<expiry::Expired>),
+    InheritedAck(acks::InheritedAck, Result<bool, String>),
+    Subscription(subscribing::SubscriptionRequest),
+    Reset(OffsetSearch, Result<seeking::Positions, String>),
+    // These three begin with the term in which they were asked for.
+    Expired(u64, Vec<expiry::Expired>),
+    Replayed(u64, Result<journal::Replayed, String>),
+    Listed(u64, TopicGroup, subscriptions::Queues),
     Answer(RequestId, Box<Command>),
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::hints::Listing;
 use super::leases::{Held, Lease};
 use super::subscriptions::{Attempt, Consumer};
 use super::{Lite, Parts, What};
@@ -22,6 +23,10 @@ use crate::store::{LITE_QUEUE, Patience, ReadError, Run, RunLimit, View};
 
 /// An answer ends with the message that reaches so many bytes.
 const ANSWER_BYTES_MAX: usize = 256 << 10;
+/// Queues that one turn examines for all polls together; the next turn goes on.
+pub(super) const EXAMINED_PER_TURN_MAX: usize = 2_000;
+/// How much longer a poll is held while the broker does not know yet whether it has messages for it.
+const POLL_GRACE_MILLIS: i64 = 1_000;
 
 #[derive(Clone, Debug)]
 pub(super) struct Poll {
@@ -83,11 +88,9 @@ impl Polls {
         }
     }
 
-    /// Answers those of one connection, or all.
-    pub(super) fn release(&mut self, parts: &mut Parts<'_>, connection: Option<ConnectionId>) {
-        for (_, poll) in
-            self.waiting.extract_if(.., |_, poll| connection.is_none_or(|closed| closed == poll.connection))
-        {
+    /// Answers the polls that `ends` picks.
+    pub(super) fn release(&mut self, parts: &mut Parts<'_>, ends: impl Fn(&Consumer, &Poll) -> bool) {
+        for (_, poll) in self.waiting.extract_if(.., |(consumer, _), poll| ends(consumer, poll)) {
             self.ends.remove(&(poll.until, poll.to));
             nothing(parts, &poll);
         }
@@ -161,49 +164,77 @@ impl Lite {
         while let Some(pair) = self.leases.next_over(now) {
             self.subscriptions.hint(&pair.topic, Some(&pair.group));
         }
-        while let Some(consumer) = self.subscriptions.roused.pop_first() {
+        while let Some(wildcard) = self.subscriptions.unlisted.pop_first() {
+            self.listings += 1;
+            parts.actions.push(Action::Scan(Arc::new(Listing { term: self.term, wildcard })));
+        }
+        let stop = self.examined + EXAMINED_PER_TURN_MAX;
+        while self.journal.is_replayed()
+            && self.examined < stop
+            && let Some(consumer) = self.subscriptions.roused.pop_first()
+        {
             while let Some(poll) = self.polls.take(&consumer) {
-                let grant = self.grant(parts, consumer.clone(), poll);
+                let grant = self.grant(parts, consumer.clone(), poll, stop);
                 if grant.queues.is_empty() {
                     self.polls.insert(&consumer, grant.poll);
                     break;
                 }
                 parts.actions.push(Action::Scan(Arc::new(grant)));
             }
+            if self.examined == stop {
+                self.subscriptions.roused.insert(consumer);
+            }
         }
-        self.polls.end_before(parts, now);
+        self.polls.end_before(parts, now.plus(-self.poll_grace_millis()));
     }
 
-    fn grant(&mut self, parts: &mut Parts<'_>, consumer: Consumer, poll: Poll) -> Grant {
-        let (now, mut room, mut queues) = (parts.turn.time.steady, poll.messages_max, Vec::new());
-        let Some(subscriber) = self.subscriptions.subscribers.get_mut(&consumer) else {
+    pub(super) fn poll_grace_millis(&self) -> i64 {
+        let is_sure = self.journal.is_replayed() && self.listings == 0 && self.subscriptions.roused.is_empty();
+        if is_sure { 0 } else { POLL_GRACE_MILLIS }
+    }
+
+    /// Leases messages to a poll, until it is full or the count of examined queues reaches `stop`.
+    fn grant(&mut self, parts: &mut Parts<'_>, consumer: Consumer, poll: Poll, stop: usize) -> Grant {
+        let (now, mut room, mut queues) = (parts.turn.time, poll.messages_max, Vec::new());
+        let pop_time = self.leases.clock.read(now.wall);
+        let Some(hints) = self.subscriptions.hints_for(&consumer, &poll.topic) else {
             return Grant { consumer, poll, queues };
         };
         while room > 0
-            && let Some(topic) = subscriber.take_hint()
+            && self.examined < stop
+            && let Some(topic) = hints.take()
         {
+            self.examined += 1;
             let pair = TopicGroup { topic, group: Arc::clone(&consumer.group) };
-            if self.leases.blocks(&pair, now) || *lite::topic_of(&pair.topic) != *poll.topic {
+            let Some((from, end)) = unconsumed(parts, &pair).filter(|_| !self.leases.blocks(&pair, now.steady)) else {
+                continue;
+            };
+            if *lite::topic_of(&pair.topic) != *poll.topic || !note_start(parts, &pair, from) {
+                hints.defer(pair.topic);
                 continue;
             }
-            let Some((from, end)) = unconsumed(parts, &pair) else { continue };
-            let before = self.leases.remove(&pair).map(|lease| lease.held).unwrap_or_default();
+            let before = self.leases.remove(&pair).filter(|lease| from < lease.end);
+            // A batch whose first message was not acknowledged comes again by itself: nothing later runs ahead of it.
+            let end = before.as_ref().map_or(end, |lease| lease.end.min(end));
             let hold = |offset| {
-                let earlier = before.iter().find(|held| held.offset == offset).map_or(0, |held| held.deliveries);
+                let earlier = before.iter().flat_map(|lease| &lease.held).find(|held| held.offset == offset);
                 Held {
                     offset,
-                    deliveries: earlier.saturating_add(1),
-                    visible: now.plus(poll.invisible_millis),
-                    popped: parts.turn.time.wall,
+                    deliveries: earlier.map_or(0, |held| held.deliveries).saturating_add(1),
+                    visible: now.steady.plus(poll.invisible_millis),
+                    since: pop_time,
+                    popped: pop_time,
                 }
             };
             let held: Vec<Held> = (from.0..end.0).take(room).map(QueueOffset).map(hold).collect();
             let (count, end) = (held.len(), held.last().map_or(from, |last| last.offset + 1));
-            self.leases.insert(&pair, Lease { held, end, poll: poll.to });
+            self.leases.insert(&pair, Lease { held, end, poll: poll.to, client: Arc::clone(&consumer.client) });
             room -= count;
             queues.push((pair, from, count));
         }
-        if let Some(id) = poll.attempt.clone().filter(|_| !queues.is_empty()) {
+        if let Some(id) = poll.attempt.clone().filter(|_| !queues.is_empty())
+            && let Some(subscriber) = self.subscriptions.subscribers.get_mut(&consumer)
+        {
             subscriber.attempt =
                 Some(Attempt { id, poll: poll.to, pairs: queues.iter().map(|(pair, ..)| pair.clone()).collect() });
         }
@@ -213,24 +244,34 @@ impl Lite {
     /// What was leased has been read. The leases keep only what goes out: the rest is gone, or had no room.
     pub(super) fn popped(&mut self, parts: &mut Parts<'_>, Popped(grant, runs): Popped) {
         let (Grant { consumer, poll, queues }, now) = (*grant, parts.turn.time);
+        // Lite topics were deleted meanwhile, so the read may have met a new queue of the same name.
+        let is_doubtful = self.is_serving && !self.journal.is_replayed();
+        if is_doubtful || runs.is_err() {
+            for (pair, ..) in &queues {
+                self.change_lease(parts, pair, Some(poll.to), |lease| lease.suspend(now.steady));
+            }
+        }
         let runs = match runs {
+            Ok(_) if is_doubtful => {
+                self.polls.insert(&consumer, poll);
+                self.subscriptions.roused.insert(consumer);
+                return;
+            }
             Ok(runs) => runs,
             Err(reason) => {
-                for (pair, ..) in &queues {
-                    self.change_lease(parts, pair, Some(poll.to), |lease| lease.suspend(now.steady));
-                }
-                return parts
-                    .actions
-                    .push(Action::Reply { to: poll.to, response: Error::Read { reason }.to_response() });
+                let response = Error::Read { reason }.to_response();
+                return parts.actions.push(Action::Reply { to: poll.to, response });
             }
         };
+        let pop_time = self.leases.clock.read(now.wall);
         let (mut body, mut counts) = (Vec::new(), Vec::new());
         for ((pair, ..), run) in queues.iter().zip(runs) {
             self.change_lease(parts, pair, Some(poll.to), |lease| {
                 lease.end = lease.end.min(run.next);
                 lease.held.retain_mut(|held| {
                     // The read may have waited for room at the connection.
-                    (held.popped, held.visible) = (now.wall, now.steady.plus(poll.invisible_millis));
+                    (held.since, held.popped) = (pop_time, pop_time);
+                    held.visible = now.steady.plus(poll.invisible_millis);
                     let entry = run.entries.iter().find(|entry| entry.offset == held.offset);
                     let Some(record) = entry.and_then(|entry| entry.record.as_ref()) else { return false };
                     body.extend_from_slice(record);
@@ -245,7 +286,7 @@ impl Lite {
         parts.stats.handed_out(now.steady, &poll.topic, &consumer.group, counts.len() as u64, body.len() as u64);
         parts.stats.got.add(now.steady, counts.len() as u64);
         let response =
-            Command { body: body.into(), ..poll.answer(response::SUCCESS, now.wall, Some(&counts.join(";"))) };
+            Command { body: body.into(), ..poll.answer(response::SUCCESS, pop_time, Some(&counts.join(";"))) };
         parts.actions.push(Action::Reply { to: poll.to, response });
     }
 
@@ -271,13 +312,16 @@ impl Lite {
     }
 }
 
-/// What a group has yet to consume of a queue. A new one begins with the first message if none has expired, else with the last.
-fn unconsumed(parts: &mut Parts<'_>, pair: &TopicGroup) -> Option<(QueueOffset, QueueOffset)> {
+/// What a group has yet to consume of a queue. Without an offset it begins with the oldest message: Java's choice of
+/// the newest one after retention would make a failover skip messages, as replicas delete files at different times.
+fn unconsumed(parts: &Parts<'_>, pair: &TopicGroup) -> Option<(QueueOffset, QueueOffset)> {
     let range = parts.turn.view.queue_range(&pair.topic, LITE_QUEUE);
-    let saved = parts.offsets.get(&pair.topic, &pair.group, LITE_QUEUE);
-    let from = saved.unwrap_or(if range.min.0 == 0 { range.min } else { range.max + -1 }).max(range.min);
-    let mut is_noted = || {
-        saved == Some(from) || parts.offsets.commit(parts.turn.time.wall, &pair.topic, &pair.group, LITE_QUEUE, from)
-    };
-    (from < range.max && is_noted()).then_some((from, range.max))
+    let from = parts.offsets.committed(pair, LITE_QUEUE).unwrap_or_default().max(range.min);
+    (from < range.max).then_some((from, range.max))
+}
+
+/// Makes that the group's offset; `false` when the table of offsets is full.
+fn note_start(parts: &mut Parts<'_>, pair: &TopicGroup, from: QueueOffset) -> bool {
+    parts.offsets.committed(pair, LITE_QUEUE) == Some(from)
+        || parts.offsets.commit(parts.turn.time.wall, &pair.topic, &pair.group, LITE_QUEUE, from)
 }

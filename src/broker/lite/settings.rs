@@ -52,6 +52,16 @@ impl<'c> Group<'c> {
         self.config.attributes.get(attribute).is_some_and(|said| said.eq_ignore_ascii_case(value))
     }
 
+    /// A lite topic has one subscriber at a time.
+    pub(super) fn is_exclusive(&self) -> bool {
+        self.says("lite.sub.model", "Exclusive")
+    }
+
+    /// The next subscriber after one has left begins with the first message.
+    pub(super) fn rewinds_on_unsubscribe(&self) -> bool {
+        self.says("lite.sub.reset.offset.unsubscribe", "true")
+    }
+
     /// Its clients get all lite topics without naming them.
     pub(super) fn is_wildcard(&self) -> bool {
         self.config.attributes.contains_key("lite.sub.wildcard")

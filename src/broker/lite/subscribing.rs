@@ -2,52 +2,106 @@
 
 use std::sync::Arc;
 
+use super::evictions::LITE_EVICTIONS;
+use super::seeking::{self, Positions, REWIND};
 use super::settings::{self, Group};
-use super::subscriptions::{Consumer, Queues};
-use super::{Lite, Parts};
-use crate::broker::action::Action;
+use super::subscriptions::{Consumer, Origin, Queues};
+use super::{Lite, Parts, What, journal};
+use crate::broker::action::{Action, RequestId};
+use crate::broker::answers::ok;
 use crate::broker::consumption::offsets::TopicGroup;
 use crate::broker::error::Error;
-use crate::protocol::body::lite::{LiteAction, LiteSubscription, OffsetKind, OffsetOption};
+use crate::broker::event::Event;
+use crate::broker::scan::Scan;
+use crate::protocol::body::lite::{LiteAction, LiteSubscription, OffsetKind};
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::headers::lite::UnsubscribeLite;
-use crate::protocol::ids::QueueOffset;
+use crate::protocol::ids::Millis;
 use crate::protocol::lite;
 use crate::remoting::ConnectionId;
-use crate::store::LITE_QUEUE;
+use crate::store::{Patience, ReadError, View};
 
 /// Bytes of a client's id.
 const CLIENT_ID_BYTES_MAX: usize = 1_024;
 
-/// Values of [`OffsetKind::Policy`]; any other goes on where the group is.
-const FROM_FIRST: i64 = 1;
-const FROM_END: i64 = 2;
-const REWIND: OffsetOption = OffsetOption { kind: OffsetKind::Policy, value: FROM_FIRST };
+/// A request that is not answered yet.
+#[derive(Clone, Debug)]
+pub(super) struct SubscriptionRequest {
+    pub(super) to: RequestId,
+    pub(super) connection: ConnectionId,
+    pub(super) changes: Vec<LiteSubscription>,
+    /// Once they were looked up: for each change, the positions of the time at which it is to begin.
+    pub(super) positions: Vec<Positions>,
+}
+
+fn start_time(change: &LiteSubscription) -> Option<Millis> {
+    let option = change.offset_option.filter(|_| change.action == LiteAction::PartialAdd)?;
+    (option.kind == OffsetKind::Timestamp).then_some(Millis(option.value))
+}
+
+/// Looks up the positions.
+impl Scan for SubscriptionRequest {
+    fn read(&self, view: &View, patience: Patience) -> Result<Event, ReadError> {
+        if patience == Patience::CachedOnly {
+            return Err(ReadError::WouldBlock);
+        }
+        let find = |change: &LiteSubscription| {
+            let Some(time) = start_time(change) else { return Ok(Positions::new()) };
+            let queues = change.lite_topic_set.iter().filter_map(|name| settings::queue(&change.topic, name).ok());
+            seeking::positions(view, queues, Some(time))
+        };
+        let positions = self.changes.iter().map(find).collect::<Result<_, _>>()?;
+        Ok(What::Subscription(SubscriptionRequest { positions, ..self.clone() }).into())
+    }
+
+    fn failed(&self, reason: String) -> Event {
+        What::Answer(self.to, Box::new(Error::Read { reason }.to_response())).into()
+    }
+}
 
 impl Lite {
-    pub(super) fn subscribe(
+    /// Carries a request out and answers it, as soon as evictions and positions are known.
+    pub(super) fn subscribe(&mut self, parts: &mut Parts<'_>, request: SubscriptionRequest) {
+        if !self.journal.is_replayed() {
+            return self.deferred.push(request);
+        }
+        if request.positions.is_empty() && request.changes.iter().any(|change| start_time(change).is_some()) {
+            return parts.actions.push(Action::Scan(Arc::new(request)));
+        }
+        let none = Positions::new();
+        let outcome = request.changes.iter().enumerate().try_for_each(|(index, change)| {
+            self.change_subscription(parts, request.connection, change, request.positions.get(index).unwrap_or(&none))
+        });
+        journal::write(parts, LITE_EVICTIONS, self.evictions.take_unlogged());
+        let response = outcome.map_or_else(|error| error.to_response(), |()| ok());
+        parts.actions.push(Action::Reply { to: request.to, response });
+    }
+
+    fn change_subscription(
         &mut self,
         parts: &mut Parts<'_>,
         connection: ConnectionId,
-        wish: &LiteSubscription,
+        change: &LiteSubscription,
+        positions: &Positions,
     ) -> Result<(), Error> {
-        if !(1..=CLIENT_ID_BYTES_MAX).contains(&wish.client_id.len()) {
+        if !(1..=CLIENT_ID_BYTES_MAX).contains(&change.client_id.len()) {
             return Err(Error::InvalidParameter { reason: format!("clientId has 1 to {CLIENT_ID_BYTES_MAX} bytes") });
         }
-        let consumer = Consumer { group: wish.group.as_str().into(), client: wish.client_id.as_str().into() };
-        if wish.action == LiteAction::CompleteRemove {
+        let consumer = Consumer { group: change.group.as_str().into(), client: change.client_id.as_str().into() };
+        if change.action == LiteAction::CompleteRemove {
             self.subscriptions.remove_all(&consumer);
+            self.evictions.lift_client(&consumer, |_| false);
             return Ok(());
         }
-        let group = Group::bound_to(parts.catalogue, &wish.group, &wish.topic)?;
-        let queues = wanted(&group, wish)?;
-        if wish.action == LiteAction::PartialRemove {
-            for queue in queues.iter() {
-                if self.subscriptions.remove(&consumer, queue)
-                    && group.says("lite.sub.reset.offset.unsubscribe", "true")
-                {
-                    self.seek(parts, queue, &consumer.group, REWIND);
+        let group = Group::bound_to(parts.catalogue, &change.group, &change.topic)?;
+        let mut queues = wanted(&group, change)?;
+        let pair = |queue: &Arc<str>| TopicGroup { topic: Arc::clone(queue), group: Arc::clone(group.name) };
+        if change.action == LiteAction::PartialRemove {
+            for queue in &queues {
+                self.evictions.lift(&consumer, queue);
+                if self.subscriptions.remove(&consumer, queue) && group.rewinds_on_unsubscribe() {
+                    self.seek(parts, pair(queue), REWIND, positions);
                 }
             }
             return Ok(());
@@ -55,9 +109,16 @@ impl Lite {
         if !group.config.consume_enable {
             return Err(Error::LiteSubscriptionIllegal { why: "the group has consumeEnable=false" });
         }
-        if wish.action == LiteAction::CompleteAdd {
+        self.subscriptions.heard(&consumer, connection, parts.turn.time);
+        let origin = if change.action == LiteAction::CompleteAdd { Origin::List } else { Origin::Request };
+        if origin == Origin::List {
             for queue in self.subscriptions.queues_of(&consumer).iter().filter(|queue| !queues.contains(*queue)) {
                 self.subscriptions.remove(&consumer, queue);
+            }
+            self.evictions.lift_client(&consumer, |queue| queues.contains(queue));
+            queues.retain(|queue| !self.subscriptions.has(&consumer, queue));
+            if group.is_exclusive() {
+                queues.retain(|queue| self.admit_from_list(parts, connection, &consumer, queue));
             }
         }
         let new = queues.iter().filter(|queue| !self.subscriptions.has(&consumer, queue)).count();
@@ -65,65 +126,59 @@ impl Lite {
         if new > 0 && self.subscriptions.len() + new > limit {
             return Err(Error::LiteSubscriptionsFull { limit });
         }
-        for queue in queues.iter() {
-            if wish.action == LiteAction::PartialAdd {
-                self.take_from_others(parts, &group, &consumer, queue);
-                wish.offset_option.into_iter().for_each(|option| self.seek(parts, queue, &consumer.group, option));
+        for queue in &queues {
+            self.evictions.lift(&consumer, queue);
+            if group.is_exclusive() && !group.is_wildcard() && self.evict_others(parts, &consumer, queue) {
+                match group.says("lite.sub.reset.offset.exclusive", "true") {
+                    true => self.seek(parts, pair(queue), REWIND, positions),
+                    false => self.leases.revoke_unless_held_by(&pair(queue), &consumer.client),
+                }
             }
-            self.subscriptions.add(&consumer, queue, connection, parts.turn.time);
+            if let Some(option) = change.offset_option.filter(|_| origin == Origin::Request) {
+                self.seek(parts, pair(queue), option, positions);
+            }
+            self.subscriptions.add(&consumer, queue, origin, (connection, parts.turn.time));
         }
-        let hints = if group.is_wildcard() {
-            parts.turn.view.lite_queues(Some(&wish.topic))
-        } else {
-            queues.into_iter().collect()
-        };
-        self.subscriptions.hint_to(consumer, hints);
         Ok(())
     }
 
-    /// In an exclusive group a lite topic is the client's that asked for it last; the others are told.
-    fn take_from_others(&mut self, parts: &mut Parts<'_>, group: &Group<'_>, taker: &Consumer, queue: &Arc<str>) {
-        let Some((_, lite_topic)) = lite::split(queue).filter(|_| group.says("lite.sub.model", "Exclusive")) else {
-            return;
-        };
-        for other in self.subscriptions.consumers_of(queue, Some(group.name)).iter().filter(|other| *other != taker) {
-            let mut command = Command { code: request::NOTIFY_UNSUBSCRIBE_LITE, ..Command::default() };
-            UnsubscribeLite { lite_topic, consumer_group: &other.group, client_id: &other.client }
-                .encode(&mut command.ext);
-            let subscriber = self.subscriptions.subscribers.get(other);
-            parts.actions.extend(subscriber.map(|subscriber| Action::Push { to: subscriber.connection, command }));
-            self.subscriptions.remove(other, queue);
-            if group.says("lite.sub.reset.offset.exclusive", "true") {
-                self.seek(parts, queue, group.name, REWIND);
-            }
+    /// Whether a name in a client's list gives it a lite topic of an exclusive group. An evicted client is told again.
+    /// Some libraries subscribe by their list alone, so a list may take over from another list, but never from a
+    /// request, which is known to be recent.
+    fn admit_from_list(&self, parts: &mut Parts<'_>, to: ConnectionId, consumer: &Consumer, queue: &Arc<str>) -> bool {
+        if self.evictions.contains(consumer, queue) {
+            parts.actions.extend(eviction_notice(to, consumer, queue));
+            return false;
         }
+        self.subscriptions.holders(queue, Some(&consumer.group)).iter().all(|(_, origin)| *origin == Origin::List)
     }
 
-    /// Moves a group in a queue. As in Java, a time moves nothing.
-    fn seek(&mut self, parts: &mut Parts<'_>, queue: &Arc<str>, group: &Arc<str>, option: OffsetOption) {
-        let range = parts.turn.view.queue_range(queue, LITE_QUEUE);
-        let current = parts.offsets.get(queue, group, LITE_QUEUE);
-        let target = match (option.kind, option.value) {
-            (OffsetKind::Policy, FROM_FIRST) => range.min,
-            (OffsetKind::Policy, FROM_END) => range.max,
-            (OffsetKind::Offset, offset) => QueueOffset(offset),
-            (OffsetKind::TailN, count) => QueueOffset(current.unwrap_or(range.max).0.saturating_sub(count)),
-            (OffsetKind::Policy | OffsetKind::Timestamp, _) => return,
-        };
-        let target = target.clamp(range.min, range.max);
-        // An offset for a queue without a message would stay for ever.
-        if range.max.0 > 0 && current != Some(target) {
-            parts.offsets.commit(parts.turn.time.wall, queue, group, LITE_QUEUE, target);
-            self.leases.remove(&TopicGroup { topic: Arc::clone(queue), group: Arc::clone(group) });
-            self.subscriptions.hint(queue, Some(group));
+    /// In an exclusive group a lite topic belongs to the client that asked for it last. Whether another one had it.
+    fn evict_others(&mut self, parts: &mut Parts<'_>, taker: &Consumer, queue: &Arc<str>) -> bool {
+        let mut others = self.subscriptions.holders(queue, Some(&taker.group));
+        others.retain(|(other, _)| other != taker);
+        for (other, _) in &others {
+            let connection = self.subscriptions.subscribers.get(other).map(|subscriber| subscriber.connection);
+            parts.actions.extend(connection.and_then(|to| eviction_notice(to, other, queue)));
+            self.subscriptions.remove(other, queue);
+            self.evictions.add(other, queue);
         }
+        !others.is_empty()
     }
 }
 
-fn wanted(group: &Group<'_>, wish: &LiteSubscription) -> Result<Queues, Error> {
-    match (group.is_wildcard(), wish.action) {
-        (true, LiteAction::CompleteAdd) => Ok([lite::queue_name(&wish.topic, "").into()].into()),
+fn eviction_notice(to: ConnectionId, consumer: &Consumer, queue: &str) -> Option<Action> {
+    let (_, lite_topic) = lite::split(queue)?;
+    let mut command = Command { code: request::NOTIFY_UNSUBSCRIBE_LITE, ..Command::default() };
+    UnsubscribeLite { lite_topic, consumer_group: &consumer.group, client_id: &consumer.client }
+        .encode(&mut command.ext);
+    Some(Action::Push { to, command })
+}
+
+fn wanted(group: &Group<'_>, change: &LiteSubscription) -> Result<Queues, Error> {
+    match (group.is_wildcard(), change.action) {
+        (true, LiteAction::CompleteAdd) => Ok([lite::queue_name(&change.topic, "").into()].into()),
         (true, _) => Err(Error::LiteSubscriptionIllegal { why: "a group with lite.sub.wildcard gets all lite topics" }),
-        (false, _) => wish.lite_topic_set.iter().map(|name| settings::queue(&wish.topic, name)).collect(),
+        (false, _) => change.lite_topic_set.iter().map(|name| settings::queue(&change.topic, name)).collect(),
     }
 }

@@ -1,9 +1,13 @@
-//! Which client wants which queues, and at which of them it should look (Java: `LiteSubscriptionRegistry`, `LiteEventDispatcher`).
+//! Which client wants which queues, and at which of them it should look (Java: `LiteSubscriptionRegistry`,
+//! `LiteEventDispatcher`).
+//!
+//! A wildcard is the prefix that all queues of a parent share. The clients of a group share its hints, so neither a
+//! further client nor a repeated subscription costs anything for each lite topic.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
+use super::hints::Hints;
 use crate::broker::action::RequestId;
 use crate::broker::consumption::offsets::TopicGroup;
 use crate::protocol::ids::Now;
@@ -24,12 +28,9 @@ pub(super) struct Subscriber {
     /// Over which it was last heard, and when.
     pub(super) connection: ConnectionId,
     pub(super) heard: Now,
-    /// What all queues of a parent begin with stands for all of them.
+    /// Queues, or a wildcard.
     pub(super) queues: Queues,
-    /// Those that may have something for it.
-    hints: Queues,
-    /// The hint that it took last: they are taken in turns.
-    last: Option<Arc<str>>,
+    hints: Hints,
     pub(super) attempt: Option<Attempt>,
 }
 
@@ -40,23 +41,33 @@ pub(super) struct Attempt {
     pub(super) pairs: Vec<TopicGroup>,
 }
 
-impl Subscriber {
-    pub(super) fn take_hint(&mut self) -> Option<Arc<str>> {
-        let later = (self.last.as_deref().map_or(Unbounded, Excluded), Unbounded);
-        let queue = self.hints.range::<str, _>(later).next().or_else(|| self.hints.first())?;
-        let queue = Arc::clone(queue);
-        self.hints.remove(&queue);
-        self.last = Some(Arc::clone(&queue));
-        Some(queue)
-    }
+/// How a client came to a subscription.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Origin {
+    /// It asked for this lite topic (PARTIAL_ADD).
+    Request,
+    /// The name was in the list that it repeats (COMPLETE_ADD), and may be of any age.
+    List,
 }
 
 #[derive(Default)]
 pub(super) struct Subscriptions {
     pub(super) subscribers: BTreeMap<Consumer, Subscriber>,
-    by_queue: BTreeSet<(Arc<str>, Consumer)>,
+    by_queue: BTreeMap<(Arc<str>, Consumer), Origin>,
+    /// By wildcard and group. They outlast their last client until the next housekeeping.
+    wildcards: BTreeMap<TopicGroup, Hints>,
+    /// Wildcards whose existing queues are still to be listed.
+    pub(super) unlisted: BTreeSet<TopicGroup>,
     /// Those with a new hint or a new poll.
     pub(super) roused: BTreeSet<Consumer>,
+}
+
+fn wildcard_of(parent: &str) -> Arc<str> {
+    lite::queue_name(parent, "").into()
+}
+
+fn is_wildcard(queue: &str) -> bool {
+    lite::parent_of_prefix(queue).is_some()
 }
 
 impl Subscriptions {
@@ -72,29 +83,49 @@ impl Subscriptions {
         self.subscribers.get(consumer).into_iter().flat_map(|subscriber| subscriber.queues.iter().cloned()).collect()
     }
 
-    /// Who gets the messages of a queue, in one group or in all.
-    pub(super) fn consumers_of(&self, queue: &Arc<str>, group: Option<&str>) -> Vec<Consumer> {
-        let mut consumers = Vec::new();
-        for name in [Arc::clone(queue), lite::queue_name(lite::topic_of(queue), "").into()] {
-            let first = (name, Consumer::default());
-            let entries = self.by_queue.range(&first..).take_while(|entry| entry.0 == first.0);
-            consumers.extend(
-                entries
-                    .map(|entry| &entry.1)
-                    .filter(|consumer| group.is_none_or(|group| *consumer.group == *group))
-                    .cloned(),
-            );
-        }
-        consumers
+    pub(super) fn clients_of(&self, group: &str) -> Vec<Consumer> {
+        let first = Consumer { group: group.into(), client: Arc::default() };
+        let consumers = self.subscribers.range(first..).map(|(consumer, _)| consumer);
+        consumers.take_while(|consumer| *consumer.group == *group).cloned().collect()
     }
 
-    pub(super) fn add(&mut self, consumer: &Consumer, queue: &Arc<str>, connection: ConnectionId, heard: Now) {
-        let new =
-            || Subscriber { connection, heard, queues: Queues::new(), hints: Queues::new(), last: None, attempt: None };
+    /// Who has subscribed to exactly this queue or wildcard, in one group or in all.
+    pub(super) fn holders(&self, name: &Arc<str>, group: Option<&str>) -> Vec<(Consumer, Origin)> {
+        let first = Consumer { group: group.map(Arc::from).unwrap_or_default(), client: Arc::default() };
+        let entries = self
+            .by_queue
+            .range((Arc::clone(name), first)..)
+            .take_while(|((queue, consumer), _)| queue == name && group.is_none_or(|group| *consumer.group == *group));
+        entries.map(|((_, consumer), origin)| (consumer.clone(), *origin)).collect()
+    }
+
+    /// Who gets the messages of a queue, in one group or in all.
+    pub(super) fn consumers_of(&self, queue: &Arc<str>, group: Option<&str>) -> Vec<Consumer> {
+        let names = [Arc::clone(queue), wildcard_of(lite::topic_of(queue))];
+        names.iter().flat_map(|name| self.holders(name, group)).map(|(consumer, _)| consumer).collect()
+    }
+
+    /// A client was heard; nothing happens if it has no subscription.
+    pub(super) fn heard(&mut self, consumer: &Consumer, connection: ConnectionId, now: Now) {
+        if let Some(subscriber) = self.subscribers.get_mut(consumer) {
+            (subscriber.connection, subscriber.heard) = (connection, now);
+        }
+    }
+
+    pub(super) fn add(&mut self, consumer: &Consumer, queue: &Arc<str>, origin: Origin, via: (ConnectionId, Now)) {
+        let (connection, heard) = via;
+        let new = || Subscriber { connection, heard, queues: Queues::new(), hints: Hints::default(), attempt: None };
         let subscriber = self.subscribers.entry(consumer.clone()).or_insert_with(new);
-        (subscriber.connection, subscriber.heard) = (connection, heard);
         subscriber.queues.insert(Arc::clone(queue));
-        self.by_queue.insert((Arc::clone(queue), consumer.clone()));
+        self.by_queue.insert((Arc::clone(queue), consumer.clone()), origin);
+        let wildcard = TopicGroup { topic: Arc::clone(queue), group: Arc::clone(&consumer.group) };
+        if !is_wildcard(queue) {
+            subscriber.hints.add(queue);
+        } else if !self.wildcards.contains_key(&wildcard) {
+            self.wildcards.insert(wildcard.clone(), Hints::default());
+            self.unlisted.insert(wildcard);
+        }
+        self.roused.insert(consumer.clone());
     }
 
     /// Whether it had the queue. With its last one a client is forgotten.
@@ -105,7 +136,7 @@ impl Subscriptions {
         if subscriber.queues.is_empty() {
             self.subscribers.remove(consumer);
         }
-        self.by_queue.remove(&(Arc::clone(queue), consumer.clone()))
+        self.by_queue.remove(&(Arc::clone(queue), consumer.clone())).is_some()
     }
 
     pub(super) fn remove_all(&mut self, consumer: &Consumer) {
@@ -114,17 +145,83 @@ impl Subscriptions {
         }
     }
 
-    /// A queue may have something for a group, or for all.
-    pub(super) fn hint(&mut self, queue: &Arc<str>, group: Option<&str>) {
-        for consumer in self.consumers_of(queue, group) {
-            self.hint_to(consumer, [Arc::clone(queue)]);
+    pub(super) fn remove_group(&mut self, group: &str) {
+        self.clients_of(group).iter().for_each(|consumer| self.remove_all(consumer));
+        self.wildcards.retain(|wildcard, _| *wildcard.group != *group);
+    }
+
+    /// The hints that a poll of this client for this parent follows.
+    pub(super) fn hints_for(&mut self, consumer: &Consumer, parent: &str) -> Option<&mut Hints> {
+        let (subscriber, topic) = (self.subscribers.get_mut(consumer)?, wildcard_of(parent));
+        match subscriber.queues.contains(&topic) {
+            true => self.wildcards.get_mut(&TopicGroup { topic, group: Arc::clone(&consumer.group) }),
+            false => Some(&mut subscriber.hints),
         }
     }
 
-    pub(super) fn hint_to(&mut self, consumer: Consumer, queues: impl IntoIterator<Item = Arc<str>>) {
-        if let Some(subscriber) = self.subscribers.get_mut(&consumer) {
-            subscriber.hints.extend(queues);
-            self.roused.insert(consumer);
+    /// A queue may have something for a group, or for all.
+    pub(super) fn hint(&mut self, queue: &Arc<str>, group: Option<&str>) {
+        for (consumer, _) in self.holders(queue, group) {
+            if let Some(subscriber) = self.subscribers.get_mut(&consumer) {
+                subscriber.hints.add(queue);
+                self.roused.insert(consumer);
+            }
         }
+        if self.wildcards.is_empty() {
+            return;
+        }
+        let first = TopicGroup { topic: wildcard_of(lite::topic_of(queue)), group: Arc::default() };
+        let mut woken = Vec::new();
+        for (wildcard, hints) in self.wildcards.range_mut(&first..).take_while(|(key, _)| key.topic == first.topic) {
+            if group.is_none_or(|group| *wildcard.group == *group) && hints.add(queue) {
+                woken.push(wildcard.clone());
+            }
+        }
+        woken.iter().for_each(|wildcard| self.rouse(wildcard));
+    }
+
+    /// Any queue of a group's subscriptions may have something for it.
+    pub(super) fn hint_group(&mut self, group: &str) {
+        for consumer in self.clients_of(group) {
+            if let Some(Subscriber { queues, hints, .. }) = self.subscribers.get_mut(&consumer) {
+                hints.add_all(queues.iter().filter(|queue| !is_wildcard(queue)).cloned().collect());
+                self.roused.insert(consumer);
+            }
+        }
+        self.unlisted.extend(self.wildcards.keys().filter(|wildcard| *wildcard.group == *group).cloned());
+    }
+
+    /// The queues that a wildcard stands for were listed.
+    pub(super) fn listed(&mut self, wildcard: &TopicGroup, queues: Queues) {
+        if let Some(hints) = self.wildcards.get_mut(wildcard) {
+            hints.add_all(queues);
+            self.rouse(wildcard);
+        }
+    }
+
+    /// Forgets silent clients and wildcards without clients, and follows deferred hints again.
+    pub(super) fn housekeeping(&mut self, is_silent: impl Fn(&Subscriber) -> bool) {
+        let silent = self.subscribers.iter().filter(|(_, subscriber)| is_silent(subscriber));
+        for consumer in silent.map(|(consumer, _)| consumer.clone()).collect::<Vec<_>>() {
+            self.remove_all(&consumer);
+        }
+        for (consumer, subscriber) in &mut self.subscribers {
+            if subscriber.hints.resume() {
+                self.roused.insert(consumer.clone());
+            }
+        }
+        for (wildcard, mut hints) in std::mem::take(&mut self.wildcards) {
+            if hints.resume() {
+                self.rouse(&wildcard);
+            }
+            if !self.holders(&wildcard.topic, Some(&wildcard.group)).is_empty() {
+                self.wildcards.insert(wildcard, hints);
+            }
+        }
+    }
+
+    fn rouse(&mut self, wildcard: &TopicGroup) {
+        let holders = self.holders(&wildcard.topic, Some(&wildcard.group));
+        self.roused.extend(holders.into_iter().map(|(consumer, _)| consumer));
     }
 }

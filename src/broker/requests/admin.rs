@@ -39,7 +39,7 @@ impl Core {
         match command.code {
             request::DELETE_TOPIC_IN_BROKER => self.delete_topic(now, to, command, actions),
             request::DELETE_SUBSCRIPTIONGROUP => Ok(group_admin::delete_group(self, command, actions)?.into()),
-            request::CLONE_GROUP_OFFSET => Ok(group_admin::clone_group_offset(self, command)?.into()),
+            request::CLONE_GROUP_OFFSET => Ok(group_admin::clone_group_offset(self, command, actions)?.into()),
             request::UPDATE_BROKER_CONFIG => self.update_config(now, to, client, command, actions),
             request::INVOKE_BROKER_TO_RESET_OFFSET => self.reset_offset(now, to, client, command, actions),
             request::GET_CONSUMER_RUNNING_INFO => forward_running_info(&self.clients, to, command, actions),

@@ -22,6 +22,7 @@ use crate::broker::clients::Clients;
 use crate::broker::consumption::offsets::TopicGroup;
 use crate::broker::core::{Client, Core};
 use crate::broker::error::Error;
+use crate::broker::lite;
 use crate::broker::requests::pull::{moved, read_again};
 use crate::broker::retry_topics::RetryTopics;
 use crate::broker::turn::Turn;
@@ -67,6 +68,9 @@ impl Core {
             queues: queue.map_or_else(|| (0..config.read_queue_nums).map(QueueId).collect(), |queue| vec![queue]),
             time: Some(header.timestamp).filter(|time| time.0 >= 0),
         };
+        if lite::is_bound(&self.catalogue, group, topic) {
+            return lite::reset_offsets(search, queue.is_some(), actions);
+        }
         match (queue, header.offset.filter(|offset| offset.0 != -1)) {
             (Some(queue), Some(offset)) => {
                 let range = self.turn.view.queue_range(header.topic, queue);

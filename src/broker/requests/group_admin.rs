@@ -12,6 +12,7 @@ use crate::broker::consumption::Consumption;
 use crate::broker::consumption::offsets::TopicGroup;
 use crate::broker::core::Core;
 use crate::broker::error::Error;
+use crate::broker::lite;
 use crate::broker::retry_topics::RetryTopics;
 use crate::broker::turn::Turn;
 use crate::protocol::body::group::{
@@ -79,6 +80,7 @@ pub(super) fn delete_group(core: &mut Core, command: &Command, actions: &mut Vec
     // As in Java: nobody would find the offsets of its many queues again.
     let is_lite =
         core.catalogue.groups.get(group).is_some_and(|(_, known)| known.attributes.contains_key("lite.bind.topic"));
+    lite::delete_group(core, group, actions);
     let keeps_offsets = !header.clean_offset && !is_lite;
     let retry_topics = RetryTopics::of(core).deleting_group(&group.into(), keeps_offsets);
     remove_topics(core, now, retry_topics, actions);
@@ -138,7 +140,11 @@ pub(super) fn group_forbidden(catalogue: &mut Catalogue, turn: &Turn, command: &
 }
 
 /// CLONE_GROUP_OFFSET: one topic or all of the group. (Java clones only the topic of the header.)
-pub(super) fn clone_group_offset(core: &mut Core, command: &Command) -> Result<Answer, Error> {
+pub(super) fn clone_group_offset(
+    core: &mut Core,
+    command: &Command,
+    actions: &mut Vec<Action>,
+) -> Result<Answer, Error> {
     let header = CloneGroupOffsetRequest::decode(&command.ext)?;
     let (source, target) = (header.src_group, header.dest_group);
     topic_name::check_group(target).map_err(|_| Error::GroupIllegal { group: target.to_owned() })?;
@@ -157,6 +163,9 @@ pub(super) fn clone_group_offset(core: &mut Core, command: &Command) -> Result<A
         RetryTopics::of(core).group_moved(&TopicGroup { topic, group: target.into() }, 0..queues);
     }
     core.pops.offsets_replaced();
+    if source != target {
+        lite::clone_offsets(core, &header, actions);
+    }
     Ok(Answer::changed(ConfigFile::offsets(&core.turn.config.store), ok()))
 }
 

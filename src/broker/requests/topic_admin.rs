@@ -11,6 +11,7 @@ use crate::broker::clients::Clients;
 use crate::broker::consumption::Consumption;
 use crate::broker::core::Core;
 use crate::broker::error::Error;
+use crate::broker::lite;
 use crate::broker::requests::pull::nothing_new;
 use crate::broker::retry_topics::RetryTopics;
 use crate::broker::tombstone;
@@ -57,6 +58,7 @@ impl Core {
         }
         check_no_system_topic(&self.catalogue, name)?;
         self.catalogue.check_open(&self.turn, name)?;
+        lite::delete_parent(self, name, actions);
         let topics = RetryTopics::of(self).deleting_topic(&name.into());
         let needs_tombstone = self.leadership.log.member.is_none() && topics.iter().any(|topic| **topic == *name);
         remove_topics(self, now, topics, actions);

@@ -317,13 +317,13 @@ impl Recovery<'_> {
             Ok(Dispatched::Hidden) => {}
             Err(gap) => return Ok(Err(gap)),
         }
-        if dispatch::is_change(&self.shared, record)
-            && let Some((topic, units)) = dispatch::forget_gone(&self.shared, record)
-        {
-            self.tail_units = self.tail_units.saturating_sub(units);
+        let (topics, units): (Vec<_>, Vec<_>) =
+            dispatch::forget_gone(&self.shared, record, numbering).into_iter().unzip();
+        if !topics.is_empty() {
+            self.tail_units = self.tail_units.saturating_sub(units.iter().sum());
             self.shortened.retain(|queue| !queue.is_deleted());
             self.unsynced_files.retain(|file| !file.queue.is_deleted());
-            job::delete_topics(&self.shared, self.disk, &[topic], &mut self.checkpoint)?;
+            job::delete_topics(&self.shared, self.disk, &topics, &mut self.checkpoint)?;
         }
         if self.is_crammed {
             return Ok(Ok(()));

@@ -4,6 +4,8 @@ use super::{ConsumerOffsets, OffsetTable, PAIRS_MAX};
 use crate::broker::consumption::rewinds::Rewinds;
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
 use crate::protocol::lite;
+use crate::protocol::topic_name::{LITE_JOURNAL, LITE_JOURNAL_GROUP};
+use crate::store::LITE_DELETIONS;
 
 impl ConsumerOffsets {
     /// Takes the offsets of the master over. Pairs that the master had and has no more go; those that only this slave has,
@@ -25,6 +27,10 @@ impl ConsumerOffsets {
         for key in before.into_iter().filter(|key| !committed.contains_key(key)) {
             self.changes.mark_if(self.committed.remove(&key).is_some());
         }
+        // A lite topic that has expired begins again at 0, and an offset that survived here would skip its messages.
+        let is_lite = |topic: &str| lite::split(topic).is_some() || topic == LITE_JOURNAL;
+        let stale = self.committed.extract_if(.., |key, _| is_lite(&key.topic) && !committed.contains_key(key));
+        self.changes.mark_if(stale.count() > 0);
         self.masters = committed.keys().cloned().collect();
         for (key, queues) in committed {
             if self.committed.get(&key) != Some(&queues) {
@@ -67,6 +73,12 @@ impl ConsumerOffsets {
         self.changes.count() != before
     }
 
+    /// How many records that delete lite topics this table reflects.
+    #[must_use]
+    pub fn lite_deletions(&self) -> QueueOffset {
+        self.get(LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS).unwrap_or_default()
+    }
+
     /// Pairs that another table has deleted go, unless that is known here. Returns how many.
     fn follow_deletions(&mut self, committed: &OffsetTable, rewinds: &Rewinds) -> usize {
         let news = rewinds.unknown_to(&self.rewinds).filter(|key| !committed.contains_key(key));
@@ -79,11 +91,15 @@ impl ConsumerOffsets {
     /// Java goes by the versions of the tables and takes all or nothing. They move with every 500 commits, too, so that undoes the last moments of
     /// a busy master, or all that a slave has done for it. Returns how many have changed.
     pub fn raise(&mut self, now: Millis, slave: ConsumerOffsets, is_known: impl Fn(&str) -> bool) -> usize {
+        // Such offsets may belong to lite topics that have expired since.
+        let lacks_deletions = slave.lite_deletions() < self.lite_deletions();
+        let is_current =
+            |topic: &str| is_known(lite::topic_of(topic)) && !(lacks_deletions && lite::split(topic).is_some());
         let ConsumerOffsets { committed, version, rewinds, is_javas, .. } = slave;
         let mut raised = self.follow_deletions(&committed, &rewinds);
         // Such a slave has the version of what it has copied.
         let copied = if is_javas { Millis(version.timestamp) } else { Millis(0) };
-        for (key, queues) in committed.into_iter().filter(|(key, _)| is_known(lite::topic_of(&key.topic))) {
+        for (key, queues) in committed.into_iter().filter(|(key, _)| is_current(&key.topic)) {
             if self.committed.len() >= PAIRS_MAX && !self.committed.contains_key(&key) {
                 continue;
             }

@@ -180,3 +180,19 @@ fn a_member_has_what_its_leader_has_and_nothing_else() {
     member.adopt(holding(&[], 50));
     assert_eq!(member.pairs(), 0);
 }
+
+#[test]
+fn offsets_of_lite_topics_do_not_outlive_their_deletion_in_a_copy() {
+    use crate::protocol::topic_name::{LITE_JOURNAL, LITE_JOURNAL_GROUP};
+    let table = |topic, group, offset| {
+        let mut offsets = ConsumerOffsets::default();
+        offsets.commit(Millis(1), topic, group, QUEUE, QueueOffset(offset));
+        offsets
+    };
+    let (slave, master) = (|| table("%LMQ%$t$a", "g", 3), || table(LITE_JOURNAL, LITE_JOURNAL_GROUP, 1));
+    let mut copy = slave();
+    copy.adopt(master());
+    assert_eq!(copy.committed, master().committed);
+    assert_eq!(master().raise(Millis(2), slave(), |_| true), 0);
+    assert_eq!(ConsumerOffsets::default().raise(Millis(2), slave(), |_| true), 1);
+}

@@ -1,19 +1,65 @@
 //! Lite topics against a core on a real store.
 
+mod admin;
+mod ownership;
+mod replicas;
+
+use std::collections::BTreeMap;
+use std::ops::{Deref, DerefMut};
+
+use super::entry::split;
+use super::journal;
+use super::popping::EXAMINED_PER_TURN_MAX;
+use crate::broker::Fetched;
 use crate::broker::action::{Action, RequestId};
-use crate::broker::testing::{Bench, command, topic_fields};
+use crate::broker::catalogue::table::Table as _;
+use crate::broker::consumption::offsets::ConsumerOffsets;
+use crate::broker::core::{Core, Loaded};
+use crate::broker::event::Event;
+use crate::broker::testing::{Bench, command, send_fields, topic_fields};
+use crate::config::Role;
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
+use crate::protocol::ids::{BrokerId, QueueOffset};
 use crate::protocol::properties::key;
 use crate::protocol::record::{BodyCrc, records};
+use crate::store::{LITE_DELETIONS, LiteDeletion, Patience};
+
+/// A broker, and the newest handle that its clients have of each message.
+struct Scene {
+    bench: Bench,
+    handles: BTreeMap<String, String>,
+}
+
+impl Deref for Scene {
+    type Target = Bench;
+
+    fn deref(&self) -> &Bench {
+        &self.bench
+    }
+}
+
+impl DerefMut for Scene {
+    fn deref_mut(&mut self) -> &mut Bench {
+        &mut self.bench
+    }
+}
+
+const EXPIRING: &str = "minLiteTTl = 0\nliteTtlCheckInterval = 1";
+const EXCLUSIVE: &str = r#","+lite.sub.model":"Exclusive""#;
+const WILDCARD: &str = r#","+lite.sub.wildcard":"true""#;
 
 /// Topic `t`, whose lite topics live for a minute, and its group `g` with further attributes.
-fn bench(lines: &str, attributes: &str) -> Bench {
+fn bench(lines: &str, attributes: &str) -> Scene {
     let mut bench = Bench::with(lines);
     create_parent(&mut bench);
-    let group = format!(r#"{{"groupName":"g","attributes":{{"+lite.bind.topic":"t"{attributes}}}}}"#);
+    create_group(&mut bench, "g", attributes);
+    Scene { bench, handles: BTreeMap::new() }
+}
+
+fn create_group(bench: &mut Bench, name: &str, attributes: &str) {
+    let group = format!(r#"{{"groupName":"{name}","attributes":{{"+lite.bind.topic":"t"{attributes}}}}}"#);
     assert_eq!(bench.ask(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], &group).code, 0);
-    bench
 }
 
 fn create_parent(bench: &mut Bench) {
@@ -54,24 +100,81 @@ fn shown(answer: &Command) -> String {
     messages.collect::<Vec<_>>().join(" ")
 }
 
-fn pop(bench: &mut Bench, client: &str, more: &[(&str, &str)]) -> String {
-    let id = poll(bench, client, more);
-    shown(&bench.answer(id).unwrap())
+/// The answer to a poll, whose handles are kept.
+fn received(scene: &mut Scene, id: RequestId) -> String {
+    let answer = scene.answer(id).unwrap();
+    let (messages, time) = (shown(&answer), answer.ext.get("popTime").unwrap_or_default());
+    for message in messages.split(' ') {
+        scene.handles.insert(message.replace('+', ""), format!("0 {time} 5000 999 0 b 0 0"));
+    }
+    messages
+}
+
+fn pop(scene: &mut Scene, client: &str, more: &[(&str, &str)]) -> String {
+    let id = poll(scene, client, more);
+    received(scene, id)
 }
 
 /// Acknowledges a message, or with further fields changes its time.
-fn settle(bench: &mut Bench, message: &str, more: &[(&str, &str)]) -> i32 {
+fn settle(scene: &mut Scene, message: &str, more: &[(&str, &str)]) -> i32 {
+    let handle = scene.handles.get(message).cloned().unwrap_or_default();
+    settle_with(scene, message, &handle, more)
+}
+
+fn settle_with(bench: &mut Bench, message: &str, handle: &str, more: &[(&str, &str)]) -> i32 {
     let (name, offset) = message.split_at(1);
     let fields = [
         ("consumerGroup", "g"),
         ("topic", "t"),
         ("queueId", "0"),
-        ("extraInfo", "0 1 1 999 0 b 0 0"),
+        ("extraInfo", handle),
         ("offset", offset),
         ("liteTopic", name),
     ];
     let code = if more.is_empty() { request::ACK_MESSAGE } else { request::CHANGE_MESSAGE_INVISIBLETIME };
     bench.ask(code, &[&fields, more].concat(), "").code
+}
+
+/// One poll whose messages are all acknowledged.
+fn consume(scene: &mut Scene, client: &str) -> String {
+    let messages = pop(scene, client, &[]);
+    for message in messages.split(' ').filter(|_| messages != NOTHING) {
+        assert_eq!(settle(scene, &message.replace('+', ""), &[]), 0);
+    }
+    messages
+}
+
+fn saved_offsets(bench: &Bench) -> Vec<u8> {
+    bench.machine.core.consumption.offsets.to_json()
+}
+
+/// The broker starts again with its log and these offsets.
+fn restart(bench: &mut Bench, offsets: Vec<u8>) {
+    bench.pass(10);
+    let core = &bench.machine.core;
+    let loaded = Loaded {
+        topics: Some(core.catalogue.topics.to_json()),
+        groups: Some(core.catalogue.groups.to_json()),
+        consumer_offsets: Some(offsets),
+        ..Loaded::default()
+    };
+    bench.machine.core = Core::new(core.turn.config.clone(), core.turn.view.clone(), &loaded, bench.now, 8).unwrap();
+}
+
+fn restart_cleanly(bench: &mut Bench) {
+    let offsets = saved_offsets(bench);
+    restart(bench, offsets);
+}
+
+/// The names of the lite topics in the store.
+fn stored(bench: &Bench) -> String {
+    bench.machine.store.view().lite_queues(None).concat().replace("%LMQ%$t$", "")
+}
+
+fn reset(bench: &mut Bench, time: i64, more: &[(&str, &str)]) -> i32 {
+    let time = time.to_string();
+    let fields = [("topic", "t"), ("group", "g"), ("timestamp", &time), ("isForce", "true")];
+    bench.ask(request::INVOKE_BROKER_TO_RESET_OFFSET, &[&fields, more].concat(), "").code
 }
 
 const NOTHING: &str = "210";
@@ -86,13 +189,13 @@ fn a_client_gets_its_own_lite_topics_in_order() {
     send(bench, "ac");
     assert_eq!((settle(bench, "a1", &[]), settle(bench, "a9", &[]), bench.answer(waiting)), (0, 208, None));
     settle(bench, "a0", &[]);
-    assert_eq!(shown(&bench.answer(waiting).unwrap()), "a2");
+    assert_eq!(received(bench, waiting), "a2");
     subscribe(bench, "one", "COMPLETE_ADD", "c", "");
     bench.pass(5_000);
     assert_eq!(pop(bench, "one", &[]), "c0 c1");
     let waiting = poll(bench, "one", &[("pollTime", "3000")]);
     bench.pass(3_000);
-    assert_eq!(shown(&bench.answer(waiting).unwrap()), NOTHING);
+    assert_eq!(received(bench, waiting), NOTHING);
 }
 
 #[test]
@@ -110,14 +213,14 @@ fn what_is_not_acknowledged_comes_again() {
     bench.pass(7_999);
     assert_eq!(bench.answer(waiting), None);
     bench.pass(1);
-    assert_eq!(shown(&bench.answer(waiting).unwrap()), "a1+");
+    assert_eq!(received(bench, waiting), "a1+");
     settle(bench, "a1", &[("invisibleTime", "0"), ("suspend", "true")]);
     assert_eq!(pop(bench, "one", &[]), "a1+", "a suspension does not count");
 }
 
 #[test]
 fn a_wildcard_group_gets_all_in_turns() {
-    let bench = &mut bench("", r#","+lite.sub.wildcard":"true""#);
+    let bench = &mut bench("", WILDCARD);
     send(bench, "aab");
     assert_eq!(["PARTIAL_ADD", "COMPLETE_ADD"].map(|action| subscribe(bench, "one", action, "", "")), [604, 0]);
     send(bench, "c");
@@ -129,7 +232,7 @@ fn a_wildcard_group_gets_all_in_turns() {
 
 #[test]
 fn in_an_exclusive_group_the_last_client_has_it() {
-    let bench = &mut bench("", r#","+lite.sub.model":"Exclusive""#);
+    let bench = &mut bench("", EXCLUSIVE);
     send(bench, "aaa");
     subscribe(bench, "one", "PARTIAL_ADD", "a", "");
     bench.outside.clear();
@@ -164,17 +267,15 @@ fn a_message_is_numbered_when_it_arrives_whatever_it_says() {
 
 #[test]
 fn a_lite_topic_goes_by_age_or_with_its_parent_and_begins_anew() {
-    let bench = &mut bench("minLiteTTl = 0\nliteTtlCheckInterval = 1", "");
-    let left = |bench: &Bench| {
-        (bench.machine.store.view().lite_queues(None).join(" "), bench.machine.core.consumption.offsets.pairs())
-    };
+    let bench = &mut bench(EXPIRING, "");
+    let left = |bench: &Bench| (stored(bench), bench.machine.core.consumption.offsets.topics_of("g").count());
     subscribe(bench, "one", "PARTIAL_ADD", "a", "");
     send(bench, "ab");
     assert_eq!((pop(bench, "one", &[]), settle(bench, "a0", &[])), ("a0".to_owned(), 0));
     bench.pass(40_000);
     send(bench, "b");
     bench.pass(40_000);
-    assert_eq!(left(bench), ("%LMQ%$t$b".to_owned(), 0));
+    assert_eq!(left(bench), ("b".to_owned(), 0));
     send(bench, "a");
     assert_eq!(pop(bench, "one", &[]), "a0");
     bench.ask(request::DELETE_TOPIC_IN_BROKER, &[("topic", "t")], "");
@@ -182,4 +283,41 @@ fn a_lite_topic_goes_by_age_or_with_its_parent_and_begins_anew() {
     create_parent(bench);
     send(bench, "a");
     assert_eq!(pop(bench, "one", &[]), "a0");
+}
+
+/// How many queues the broker examines for the subscriptions of these clients and one poll of each.
+fn examined_for(bench: &mut Scene, clients: &[&str], names: &str) -> usize {
+    let before = bench.machine.core.lite.examined;
+    for client in clients {
+        subscribe(bench, client, "COMPLETE_ADD", names, "");
+        assert_eq!(pop(bench, client, &[]), NOTHING);
+    }
+    bench.machine.core.lite.examined - before
+}
+
+#[test]
+fn an_unchanged_subscription_examines_no_queue() {
+    let bench = &mut bench("", "");
+    assert_eq!(["abc", "abc", "abcd"].map(|names| examined_for(bench, &["one"], names)), [3, 0, 1]);
+}
+
+#[test]
+fn a_wildcard_group_examines_each_lite_topic_once_and_over_several_turns() {
+    let (bench, count) = (&mut bench("", WILDCARD), EXAMINED_PER_TURN_MAX + 100);
+    bench.jobs_run = false;
+    let send_to = |number| {
+        let properties = format!("__LITE_TOPIC\u{1}{number}");
+        command(request::SEND_MESSAGE_V2, &send_fields("t", "0", &properties), "x")
+    };
+    bench.send_together(&(0..count).map(send_to).collect::<Vec<_>>(), true);
+    bench.replies.clear();
+    assert_eq!(reset(bench, -1, &[]), 0);
+    subscribe(bench, "one", "COMPLETE_ADD", "", "");
+    let first = poll(bench, "one", &[]);
+    assert_eq!((bench.machine.core.lite.examined, bench.answer(first)), (EXAMINED_PER_TURN_MAX, None));
+    bench.pass(0);
+    assert_eq!((bench.machine.core.lite.examined, received(bench, first)), (count, NOTHING.to_owned()));
+    assert_eq!(examined_for(bench, &["one", "two", "three", "one"], ""), 0);
+    send(bench, "z");
+    assert_eq!(pop(bench, "three", &[]), "z0");
 }

@@ -1,0 +1,244 @@
+//! Decisions about lite topics that the next leader must know, as records of [`LITE_JOURNAL`].
+//!
+//! ```text
+//! queue 0  deletions  every replica's store removes the queues; whoever serves consumers removes their offsets
+//! queue 1  evictions  read once by a broker that begins to serve (evictions.rs)
+//! ```
+//!
+//! Consumer offsets are saved and copied separately from the log, so a table can still hold the offset of a lite topic
+//! that was deleted and has begun again at 0. That offset would skip the new messages. The table therefore also holds
+//! how many deletion records it reflects, as the offset of [`LITE_JOURNAL_GROUP`]. Nothing is handed out
+//! until the remaining records are replayed.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use smallvec::smallvec;
+
+use super::evictions::{Evictions, LITE_EVICTIONS};
+use super::subscriptions::Queues;
+use super::{Lite, Parts, What};
+use crate::broker::action::{Action, AfterAppend};
+use crate::broker::consumption::offsets::TopicGroup;
+use crate::broker::event::Event;
+use crate::broker::raft::table_record::system_message;
+use crate::broker::scan::Scan;
+use crate::protocol::ids::{Moment, PhysicalOffset, QueueId, QueueOffset};
+use crate::protocol::lite;
+use crate::protocol::record::{BodyCrc, RecordView};
+use crate::protocol::topic_name::{LITE_JOURNAL, LITE_JOURNAL_GROUP};
+use crate::store::{Append, LITE_DELETIONS, LITE_QUEUE, LiteDeletion, NewMessage, Patience, ReadError, RunLimit, View};
+
+/// The longest body of a record.
+const RECORD_BYTES_MAX: usize = 32 << 10;
+/// What one read takes of the journal.
+const READ_LIMIT: RunLimit = RunLimit { messages: 256, bytes: 256 << 10 };
+/// A broker that begins to serve reads this many of the newest eviction records.
+const EVICTION_RECORDS_MAX: i64 = 10_000;
+/// The pause after a read that failed.
+const RETRY_MILLIS: i64 = 1_000;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Replay {
+    /// The broker serves no consumers, or records of an earlier leader are not dispatched yet.
+    #[default]
+    Waiting,
+    Due(Moment),
+    Reading,
+    Done,
+}
+
+/// How far the journal has been replayed since this broker began to serve.
+#[derive(Debug, Default)]
+pub(super) struct Journal {
+    replay: Replay,
+    /// The end of the log when it began.
+    inherited_end: PhysicalOffset,
+    /// The next deletion record; none before the first read has ended.
+    next: Option<QueueOffset>,
+}
+
+impl Journal {
+    pub(super) fn begin(view: &View, now: Moment) -> Journal {
+        Journal { replay: Replay::Due(now), inherited_end: view.log_range().1, next: None }
+    }
+
+    /// Whether offsets and evictions reflect all that is dispatched.
+    pub(super) fn is_replayed(&self) -> bool {
+        self.replay == Replay::Done
+    }
+
+    /// Whether everything that earlier leaders wrote is dispatched.
+    pub(super) fn has_inherited(&self, view: &View) -> bool {
+        view.dispatched() >= self.inherited_end
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Moment> {
+        if let Replay::Due(at) = self.replay { Some(at) } else { None }
+    }
+
+    /// A record was dispatched.
+    pub(super) fn arrived(&mut self, queue: QueueId, now: Moment) {
+        if self.replay == Replay::Waiting || self.replay == Replay::Done && queue == LITE_DELETIONS {
+            self.replay = Replay::Due(now);
+        }
+    }
+}
+
+/// Whether a queue of the journal has records that are written and not dispatched yet.
+pub(super) fn is_pending(view: &View, queue: QueueId) -> bool {
+    view.next_number(LITE_JOURNAL, queue) > view.queue_range(LITE_JOURNAL, queue).max
+}
+
+/// Appends lines to a queue of the journal. A slave that acts for its master cannot write.
+pub(super) fn write(parts: &mut Parts<'_>, queue: QueueId, lines: impl IntoIterator<Item = String>) {
+    let turn = parts.turn;
+    if turn.is_slave() {
+        return;
+    }
+    let limit = RECORD_BYTES_MAX.min(turn.config.store.max_message_bytes);
+    let mut bodies: Vec<String> = Vec::new();
+    for line in lines {
+        match bodies.last_mut().filter(|body| body.len() + line.len() < limit) {
+            Some(body) => body.extend(["\n", &line]),
+            None => bodies.push(line),
+        }
+    }
+    for body in bodies {
+        let message = system_message(LITE_JOURNAL, turn.time.wall, turn.store_host(), String::new(), body.into());
+        let messages = Append { messages: smallvec![NewMessage { queue, ..message }] };
+        parts.actions.push(Action::Append { messages, then: AfterAppend::LiteJournal });
+    }
+}
+
+#[derive(Debug)]
+struct Read {
+    term: u64,
+    from: QueueOffset,
+    with_evictions: bool,
+}
+
+/// What some records say.
+#[derive(Debug, Default)]
+pub(super) struct Replayed {
+    next: QueueOffset,
+    queues: Queues,
+    parents: BTreeSet<String>,
+    evictions: Option<Evictions>,
+}
+
+impl Scan for Read {
+    fn read(&self, view: &View, patience: Patience) -> Result<Event, ReadError> {
+        if patience == Patience::CachedOnly {
+            return Err(ReadError::WouldBlock);
+        }
+        let mut found = Replayed::default();
+        let next = read_records(view, LITE_DELETIONS, self.from, |record| {
+            for deletion in LiteDeletion::all_in(record.body) {
+                match deletion {
+                    LiteDeletion::Expired { queue, .. } if has_survived(view, queue, record.physical_offset)? => {}
+                    LiteDeletion::Expired { queue, .. } => drop(found.queues.insert(queue.into())),
+                    LiteDeletion::Parent(topic) => drop(found.parents.insert(topic.to_owned())),
+                }
+            }
+            Ok(())
+        })?;
+        let evictions = self.with_evictions.then(|| read_evictions(view)).transpose()?;
+        Ok(What::Replayed(self.term, Ok(Replayed { next, evictions, ..found })).into())
+    }
+
+    fn failed(&self, reason: String) -> Event {
+        What::Replayed(self.term, Err(reason)).into()
+    }
+}
+
+/// Visits some records from an offset on, except damaged ones. Returns where to go on.
+fn read_records(
+    view: &View,
+    queue: QueueId,
+    from: QueueOffset,
+    mut visit: impl FnMut(&RecordView<'_>) -> Result<(), ReadError>,
+) -> Result<QueueOffset, ReadError> {
+    let run = view.read_run(LITE_JOURNAL, queue, from, READ_LIMIT, Patience::MayBlock)?;
+    let records = run.entries.iter().filter_map(|entry| RecordView::parse(entry.record.as_ref()?, BodyCrc::Trust).ok());
+    for record in records {
+        visit(&record)?;
+    }
+    Ok(run.next)
+}
+
+/// Whether a queue still has a message from before the record that was to delete it.
+fn has_survived(view: &View, queue: &str, record: PhysicalOffset) -> Result<bool, ReadError> {
+    let first = view.queue_unit(queue, LITE_QUEUE, view.queue_range(queue, LITE_QUEUE).min, Patience::MayBlock)?;
+    Ok(first.is_some_and(|unit| unit.physical < record))
+}
+
+fn read_evictions(view: &View) -> Result<Evictions, ReadError> {
+    let range = view.queue_range(LITE_JOURNAL, LITE_EVICTIONS);
+    let (mut evictions, mut from) = (Evictions::default(), range.min.max(range.max + -EVICTION_RECORDS_MAX));
+    loop {
+        let next = read_records(view, LITE_EVICTIONS, from, |record| {
+            evictions.replay(record.body);
+            Ok(())
+        })?;
+        if next == from {
+            return Ok(evictions);
+        }
+        from = next;
+    }
+}
+
+impl Lite {
+    /// Starts the next read, if there is something to replay.
+    pub(super) fn replay(&mut self, parts: &mut Parts<'_>) {
+        let (journal, view) = (&mut self.journal, &parts.turn.view);
+        if journal.next_deadline().is_none_or(|at| parts.turn.time.steady < at) {
+            return;
+        }
+        if !journal.has_inherited(view) && (is_pending(view, LITE_DELETIONS) || is_pending(view, LITE_EVICTIONS)) {
+            journal.replay = Replay::Waiting;
+            return;
+        }
+        let end = view.queue_range(LITE_JOURNAL, LITE_DELETIONS).max;
+        let from = journal.next.unwrap_or_else(|| parts.offsets.lite_deletions());
+        let with_evictions = journal.next.is_none() && view.queue_range(LITE_JOURNAL, LITE_EVICTIONS).max.0 > 0;
+        if from > end {
+            // The offsets have outlived the end of the log, and these numbers will be given to other records.
+            parts.offsets.commit(parts.turn.time.wall, LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS, end);
+        }
+        if from < end || with_evictions {
+            journal.replay = Replay::Reading;
+            parts.actions.push(Action::Scan(Arc::new(Read { term: self.term, from: from.min(end), with_evictions })));
+        } else {
+            (journal.replay, journal.next) = (Replay::Done, Some(end));
+        }
+    }
+
+    /// A read has ended.
+    pub(super) fn replayed(&mut self, parts: &mut Parts<'_>, found: Result<Replayed, String>) {
+        let now = parts.turn.time;
+        let Replayed { next, queues, parents, evictions } = match found {
+            Ok(found) => found,
+            Err(reason) => {
+                tracing::error!(broker = %parts.turn.identity, reason, "the journal of lite topics cannot be read; their consumers wait until a retry succeeds");
+                self.journal.replay = Replay::Due(now.steady.plus(RETRY_MILLIS));
+                return;
+            }
+        };
+        if !queues.is_empty() || !parents.is_empty() {
+            let is_deleted = |pair: &TopicGroup| {
+                lite::split(&pair.topic)
+                    .is_some_and(|(parent, _)| parents.contains(parent) || queues.contains(&pair.topic))
+            };
+            parts.offsets.retain(now.wall, |pair| !is_deleted(pair));
+            self.leases.revoke_all(is_deleted);
+        }
+        if next.0 > 0 {
+            parts.offsets.commit(now.wall, LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS, next);
+        }
+        if let Some(evictions) = evictions {
+            self.evictions = evictions;
+        }
+        (self.journal.replay, self.journal.next) = (Replay::Due(now.steady), Some(next));
+    }
+}
