@@ -29,6 +29,7 @@ mod controlled;
 mod disk;
 mod dledger;
 mod invariants;
+mod lite;
 mod load;
 mod member;
 mod network;

@@ -12,6 +12,7 @@ use mqcontainer::broker::event::Event;
 use mqcontainer::broker::machine::{Before, Host, Input, Inputs, Machine, Writing};
 use mqcontainer::config;
 use mqcontainer::env::Disk;
+use mqcontainer::protocol::codes::request::CHECK_TRANSACTION_STATE;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::remoting::ConnectionId;
 use mqcontainer::store::{Job, Progress};
@@ -60,7 +61,8 @@ impl Broker {
              enableControllerMode = true\ncontrollerAddr = {addresses:?}\ncontrollerHeartBeatTimeoutMills = {timeout}\n\
              allAckInSyncStateSet = {all_ack}\nminInSyncReplicas = {min_in_sync}\nflushDiskType = \"{flush}\"\n\
              haMaxTimeSlaveNotCatchup = 1500\nhaSendHeartbeatInterval = 1000\nhaHousekeepingInterval = 3000\n\
-             transactionTimeOut = 500\ntransactionCheckInterval = 1000\ntransactionCheckMax = 1000\n"
+             transactionTimeOut = 500\ntransactionCheckInterval = 1000\ntransactionCheckMax = 1000\n{}\n",
+            crate::lite::KEYS
         );
         let mut config = configuration(&text).brokers.remove(0);
         // Small files, so that a run crosses several.
@@ -195,7 +197,7 @@ impl World {
                 let path = config.store.config_dir().join(file.file_name());
                 self.write(broker, path, Some(content), move |result| Event::Persisted { file, result });
             }
-            Action::Push { command, .. } => self.checked(&command),
+            Action::Push { command, .. } if command.code == CHECK_TRANSACTION_STATE => self.checked(&command),
             Action::Scan(scan) => {
                 let view = self.life(broker).machine.store.view();
                 self.on_disk(broker, move |_| Input::Event(scan.run(&view)));

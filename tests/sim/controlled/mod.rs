@@ -15,6 +15,7 @@ mod controllers;
 mod faults;
 mod kinds;
 mod links;
+mod lite;
 mod network;
 mod pop_admin;
 mod pops;
@@ -73,6 +74,8 @@ struct World {
     bug: Option<Bug>,
     tells: bool,
     now: i64,
+    /// How far all wall clocks were set forward.
+    wall_jumps: i64,
     numbers: u64,
     agenda: BTreeMap<(i64, u64), Step>,
     processes: Vec<Process>,
@@ -125,6 +128,7 @@ impl World {
             bug,
             tells,
             now: 0,
+            wall_jumps: 0,
             numbers: 0,
             agenda,
             processes,
@@ -214,7 +218,7 @@ impl World {
 
     fn clock(&self, process: usize) -> Now {
         let millis = self.now * self.processes[process].rate / 1_000;
-        Now { wall: Millis(1_800_000_000_000 + millis), steady: Moment(100_000 + millis) }
+        Now { wall: Millis(1_800_000_000_000 + self.wall_jumps + millis), steady: Moment(100_000 + millis) }
     }
 
     fn is_faulty(&self) -> bool {

@@ -48,6 +48,8 @@ pub enum Asked {
         producer: usize,
         body: Vec<u8>,
     },
+    /// A client of lite topics.
+    Lite(crate::lite::clients::Broker, crate::lite::clients::Purpose),
     /// A consumer.
     Pull {
         consumer: usize,
@@ -293,6 +295,7 @@ impl World {
                 self.pops.as_mut().unwrap().answered(purpose, answer, now)
             }
             Asked::PopAdmin(request) => self.pop_admin.as_mut().unwrap().answered(request, answer),
+            Asked::Lite(broker, purpose) => self.lite.as_mut().unwrap().answered(broker, purpose, answer),
             Asked::Timer => {
                 self.timers.answered(answer);
                 Ok(())

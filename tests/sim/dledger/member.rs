@@ -103,9 +103,10 @@ pub fn config(me: usize, peers: &str, lines: &str) -> Arc<Broker> {
         "[[broker]]\nbrokerName = \"g\"\nlistenPort = {}\nbrokerIP1 = \"127.0.0.1\"\nenableDLegerCommitLog = true\n\
          dLegerSelfId = \"n{me}\"\ndLegerPeers = \"{peers}\"\n\
          storePathRootDir = \"/g-{me}\"\nmaxMessageSize = 4096\nmessageDelayLevel = \"1s 2s\"\n\
-         raft.heartbeat_millis = {HEARTBEAT_MILLIS}\nraft.election_timeout_millis = [{least}, {most}]\n{}\n{lines}\n",
+         raft.heartbeat_millis = {HEARTBEAT_MILLIS}\nraft.election_timeout_millis = [{least}, {most}]\n{}\n{}\n{lines}\n",
         address(me).port(),
-        super::transactions::KEYS
+        super::transactions::KEYS,
+        crate::lite::KEYS
     );
     let outside = Outside {
         read: Box::new(|_| Err(std::io::ErrorKind::NotFound.into())),

@@ -30,6 +30,7 @@ mod effects;
 mod envelopes;
 mod faults;
 mod links;
+mod lite;
 mod losses;
 mod member;
 mod mistakes;
@@ -168,6 +169,7 @@ enum Happening {
     },
     SendDelayed,
     SendTimer,
+    Lite,
     Pop,
     AdministerPops,
     Consume {
@@ -234,6 +236,7 @@ struct World {
     draws: Draws,
     clients: Clients,
     delays: Delays,
+    lite: Option<crate::lite::clients::Clients>,
     timers: timers::Timers,
     pops: Option<crate::pops::consumers::Consumers>,
     pop_admin: Option<crate::pops::admin::Client>,
@@ -269,6 +272,7 @@ fn world(seed: u64, bug: Option<Bug>) -> World {
         draws,
         clients: Clients::new(),
         delays: Delays::default(),
+        lite: None,
         timers: timers::Timers::default(),
         pops: None,
         pop_admin: None,
@@ -438,6 +442,7 @@ impl World {
     /// Whether all that goes on beside the load has come to its end.
     fn is_done(&self) -> bool {
         self.delays.is_empty()
+            && self.lite.as_ref().is_none_or(crate::lite::clients::Clients::is_done)
             && self.timers.is_done()
             && self.pops.as_ref().is_none_or(|consumers| consumers.check_done().is_ok())
             && self.pop_admin.as_ref().is_none_or(|client| client.check_done().is_ok())
@@ -523,6 +528,7 @@ impl World {
             Happening::Kill { member } => self.crash(member, Crash::Process),
             Happening::Repair { member } => self.repair(member),
             Happening::Send { producer } => self.send(producer),
+            Happening::Lite => self.use_lite_topics(),
             Happening::SendDelayed => self.send_delayed(),
             Happening::SendTimer => self.send_timer(),
             Happening::Pop => self.pop_something(),
