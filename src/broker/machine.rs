@@ -9,6 +9,7 @@
 //! Whoever owns a machine (the actor, tests, simulators) gives it inputs and carries out what it cannot do by itself ([`Host`]); none of them
 //! knows the order.
 
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -85,7 +86,8 @@ pub enum Input {
 pub struct Inputs {
     members: Vec<raft::Event>,
     news: Vec<Input>,
-    clients: Vec<(Event, Option<Box<PlainSend>>)>,
+    clients: VecDeque<(Event, Option<Box<PlainSend>>)>,
+    must_yield: bool,
 }
 
 impl Inputs {
@@ -93,6 +95,13 @@ impl Inputs {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.members.is_empty() && self.news.is_empty() && self.clients.is_empty()
+    }
+
+    /// Whether the last turn used up its budget for parsing filter expressions, and may have left requests here. The
+    /// owner lets other tasks run and then takes another turn.
+    #[must_use]
+    pub fn must_yield(&self) -> bool {
+        self.must_yield
     }
 
     /// One more.
@@ -103,14 +112,14 @@ impl Inputs {
                 let plain = PlainSend::of(&command, client.remote);
                 self.push_prepared(Event::Request { id, client, command }, plain);
             }
-            Input::Event(event @ Event::Closed(_)) => self.clients.push((event, None)),
+            Input::Event(event @ Event::Closed(_)) => self.clients.push_back((event, None)),
             input => self.news.push(input),
         }
     }
 
     /// A request with what [`PlainSend::of`] has made of it in another task.
     pub fn push_prepared(&mut self, request: Event, plain: Option<Box<PlainSend>>) {
-        self.clients.push((request, plain));
+        self.clients.push_back((request, plain));
     }
 }
 
@@ -162,7 +171,8 @@ impl Machine {
         Machine { core, store, refused: 0, failed: None, scratch: Scratch::default() }
     }
 
-    /// Hears all inputs, and does what follows from them and from the time. `day` is the number of the local day.
+    /// Handles the inputs (all of them, unless [`Inputs::must_yield`] afterwards), and does what follows from them and
+    /// from the time. `day` is the number of the local day.
     pub fn turn(&mut self, now: Now, day: i64, inputs: &mut Inputs, host: &mut impl Host) {
         let mut actions = std::mem::take(&mut self.scratch.actions);
         for event in inputs.members.drain(..) {
@@ -173,13 +183,18 @@ impl Machine {
         for input in inputs.news.drain(..) {
             self.hear(now, input, &mut actions, host);
         }
-        for (mut event, plain) in inputs.clients.drain(..) {
+        self.core.consumption.filters.begin_turn();
+        inputs.must_yield = false;
+        while !inputs.must_yield
+            && let Some((mut event, plain)) = inputs.clients.pop_front()
+        {
             if let (Event::Request { id, command, .. }, Some(plain)) = (&mut event, plain)
                 && let Some(accepted) = self.core.send_plain(now, *id, plain, command)
             {
                 actions.push(Action::AppendPlain(accepted));
             } else {
                 self.core.handle(now, event, &mut actions);
+                inputs.must_yield = self.core.consumption.filters.is_turn_spent();
             }
         }
         self.settle(now, day, &mut actions, host);

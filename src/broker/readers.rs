@@ -98,7 +98,9 @@ impl Readers {
     /// Reads for a pull on the caller's thread when that takes a moment: few messages that are in memory, for a peer that has room.
     pub(super) fn pull_at_once(&self, pull: Box<Pull>, mut slot: ReplySlot) -> ReadAtOnce {
         let end = self.view.queue_range(&pull.topic, pull.queue).max;
-        if pull.from >= end + -AT_ONCE_MAX
+        // One message may wake any number of filtering pulls, and each has a budget of its own.
+        if pull.search.is_none()
+            && pull.from >= end + -AT_ONCE_MAX
             && slot.may_read_now()
             && let Ok(batch) = read_batch(&self.view, &pull, Patience::CachedOnly)
         {

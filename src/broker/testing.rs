@@ -54,7 +54,11 @@ pub(super) struct Bench {
     pub(super) append_takes: Duration,
     /// Whether jobs of the store run: off, nothing is synced.
     pub(super) jobs_run: bool,
-    /// Those that wait for that.
+    /// Reads for pulls and scans so far. A real broker runs each as a task of its own.
+    pub(super) reads: usize,
+    /// Turns so far after which a real broker lets other tasks run.
+    pub(super) yields: usize,
+    /// Jobs that wait for `jobs_run`.
     jobs: Vec<Job>,
     inputs: Inputs,
     disk: Arc<dyn Disk>,
@@ -131,6 +135,8 @@ impl Bench {
             written: Vec::new(),
             append_takes: Duration::ZERO,
             jobs_run: true,
+            reads: 0,
+            yields: 0,
             inputs: Inputs::default(),
             jobs: Vec::new(),
             disk,
@@ -222,6 +228,7 @@ impl Bench {
     fn settle(&mut self) {
         for _ in 0..TURNS_MAX {
             let (did_something, news) = self.turn();
+            self.yields += usize::from(self.inputs.must_yield());
             news.into_iter().for_each(|event| self.inputs.push(Input::Event(event)));
             if self.jobs_run {
                 self.jobs.drain(..).for_each(|job| self.inputs.push(Input::Job(job.run(&*self.disk))));
@@ -246,6 +253,7 @@ impl Bench {
             replies: &mut self.replies,
             outside: &mut self.outside,
             written: &mut self.written,
+            reads: &mut self.reads,
             disk_works: self.disk_works,
             append_takes: self.append_takes,
             did_something: false,
@@ -321,6 +329,7 @@ struct Surroundings<'a> {
     replies: &'a mut Vec<(RequestId, Command)>,
     outside: &'a mut Vec<Action>,
     written: &'a mut Vec<ConfigFile>,
+    reads: &'a mut usize,
     disk_works: bool,
     append_takes: Duration,
     /// What was done may have more to follow at once.
@@ -373,6 +382,7 @@ impl Surroundings<'_> {
     /// What readers do beside the machine.
     fn read(&mut self, action: Action) -> Result<Event, Box<Action>> {
         let (view, patience) = (&self.view, Patience::MayBlock);
+        *self.reads += usize::from(matches!(action, Action::Pull { .. } | Action::Scan(_)));
         Ok(match action {
             Action::Pull { pull } => {
                 let batch = readers::read_batch(view, &pull, patience).unwrap();

@@ -5,9 +5,6 @@
 //! connections have been asking and some of their tasks wait, the actor lets them run first. Otherwise it does not, because going to the end of
 //! the queue wakes an idle thread, which costs more than it can gain.
 
-use std::pin::Pin;
-use std::task::{Context, Poll};
-
 use crate::remoting::ConnectionId;
 
 /// Requests of one look.
@@ -35,28 +32,6 @@ impl Crowd {
 
     pub(super) fn is_dense(&self) -> bool {
         self.dense
-    }
-}
-
-/// Goes once to the end of the runtime's queue. Not `tokio::task::yield_now`, which polls the sockets in between.
-pub(super) async fn let_others_run() {
-    LetOthersRun { done: false }.await;
-}
-
-struct LetOthersRun {
-    done: bool,
-}
-
-impl Future for LetOthersRun {
-    type Output = ();
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        if self.done {
-            return Poll::Ready(());
-        }
-        self.done = true;
-        context.waker().wake_by_ref();
-        Poll::Pending
     }
 }
 

@@ -21,6 +21,7 @@ impl Actor {
             waiting.requests.push(request);
         }
         self.drain(&mut waiting);
+        self.finish_requests().await;
         self.inputs.push(Input::Event(Event::Stopping));
         self.turn();
         self.machine.store.drain();

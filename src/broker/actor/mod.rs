@@ -36,7 +36,7 @@ use hashbrown::HashMap;
 use tokio::sync::watch;
 
 use crate::env::mailbox::{Receiver, Sender, oneshot};
-use crate::env::{Device, Env, Job, Share};
+use crate::env::{Device, Env, Job, Share, let_others_run};
 use crate::protocol::ids::{Moment, Now};
 use crate::protocol::raft::Envelope;
 use crate::remoting::{Charge, Client, Connection, ConnectionId, ReadPermit, ReplySlot};
@@ -270,10 +270,11 @@ impl Actor {
             }
             if !waiting.requests.is_empty() && (self.shell.crowd_comes() || self.shell.turn.is_over()) {
                 self.shell.turn.begin();
-                crowd::let_others_run().await;
+                let_others_run().await;
             }
             self.look_for_closed();
             self.drain(&mut waiting);
+            self.finish_requests().await;
             if let Some(reason) = self.machine.take_failure() {
                 return self.fail(reason).await;
             }
@@ -306,7 +307,7 @@ impl Actor {
         let send_wait = self.machine.core.turn.config.requests.send_wait;
         let mut bytes = 0;
         for mail in requests.drain(..) {
-            if bytes >= TURN_BYTES {
+            if bytes >= TURN_BYTES && !self.inputs.must_yield() {
                 self.turn();
                 bytes = 0;
             }
@@ -324,6 +325,14 @@ impl Actor {
         }
         if !is_idle {
             stages.turn.time(env.clock.monotonic().saturating_sub(taken));
+        }
+    }
+
+    /// Handles the requests that a turn has left, and lets other tasks run before each further turn.
+    async fn finish_requests(&mut self) {
+        while self.inputs.must_yield() {
+            let_others_run().await;
+            self.turn();
         }
     }
 

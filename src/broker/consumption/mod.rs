@@ -2,6 +2,7 @@
 //!
 //! Must not know: who is connected, topics, delay levels, who leads, who waits for another answer.
 
+pub mod filter_budget;
 pub mod leases;
 pub mod modes;
 pub mod offsets;

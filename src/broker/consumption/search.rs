@@ -18,6 +18,7 @@ use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::sql92::{Filter, SyntaxError};
 use crate::store::{Batch, GetStatus, Patience, Read, ReadError, ReadRequest, View};
 
+use super::filter_budget::FilterBudget;
 use super::pending_pulls::Pull;
 use crate::broker::error::Error;
 
@@ -35,6 +36,12 @@ pub const UNHELD_MILLIS: i64 = 5_000;
 
 /// Bytes of the expressions that are kept; when there are more, those in use are read again.
 const KEPT_BYTES_MAX: usize = 4 << 20;
+
+/// Parsing one byte of an expression costs as much as hashing this many for a cache lookup.
+const PARSE_COST: usize = 16;
+
+/// The work on expressions after which a turn of the broker ends: that of parsing 32 KiB.
+const TURN_COST_MAX: usize = PARSE_COST * (32 << 10);
 
 /// Characters of an expression in the log.
 const SHOWN_MAX: usize = 200;
@@ -70,6 +77,7 @@ impl Search {
     pub(in crate::broker) fn read(&self, view: &View, pull: &Pull, patience: Patience) -> Result<Batch, ReadError> {
         let (mut records, mut lengths) = (Vec::new(), Vec::new());
         let mut last: Option<Read> = None;
+        let mut budget = FilterBudget::new(patience);
         let messages_max = READ_MESSAGES_MAX.min(self.messages_left);
         loop {
             let from = last.as_ref().map_or(pull.from, |read| read.next);
@@ -87,28 +95,41 @@ impl Search {
                 (batch, None) => return batch,
                 (_, Some(read)) => return Ok(found(read, records, lengths)),
             };
-            self.sift(&batch, &mut records, &mut lengths);
-            let read = batch.read;
+            let next = self.sift(&batch, from, &mut budget, &mut records, &mut lengths)?;
+            let read = Read { next, ..batch.read };
             // With less than half of the room left, a read would be for few messages.
             let is_enough = lengths.len() * 2 >= pull.messages_max || records.len() >= ENOUGH_BYTES;
-            if is_enough || read.next - pull.from >= messages_max {
+            if is_enough || budget.is_spent() || read.next - pull.from >= messages_max {
                 return Ok(found(read, records, lengths));
             }
             last = Some(read);
         }
     }
 
-    fn sift(&self, batch: &Batch, records: &mut Vec<u8>, lengths: &mut Vec<usize>) {
+    /// Keeps the wanted records of a batch that was read at `from`, while the budget lasts. Returns the next offset.
+    fn sift(
+        &self,
+        batch: &Batch,
+        from: QueueOffset,
+        budget: &mut FilterBudget,
+        records: &mut Vec<u8>,
+        lengths: &mut Vec<usize>,
+    ) -> Result<QueueOffset, ReadError> {
         let mut rest = &batch.records[..];
-        for length in &batch.lengths {
+        for (examined, length) in (1..).zip(&batch.lengths) {
             let (record, behind) = rest.split_at(*length);
             rest = behind;
-            let view = RecordView::parse(record, BodyCrc::Trust);
-            if view.is_ok_and(|view| self.filter.matches(&view.properties_text())) {
+            let Ok(view) = RecordView::parse(record, BodyCrc::Trust) else { continue };
+            if budget.matches(&self.filter, &view)? {
                 records.extend_from_slice(record);
                 lengths.push(*length);
             }
+            if budget.is_spent() {
+                // No checksum covers the offset in the record, so it must not lead out of the batch.
+                return Ok((view.queue_offset + 1).max(from + examined).min(batch.read.next));
+            }
         }
+        Ok(batch.read.next)
     }
 }
 
@@ -129,6 +150,8 @@ fn found(last: Read, records: Vec<u8>, lengths: Vec<usize>) -> Batch {
 pub struct Filters {
     known: HashMap<String, Arc<Filter>>,
     bytes: usize,
+    /// The work on expressions in the present turn.
+    turn_cost: usize,
 }
 
 impl Filters {
@@ -138,6 +161,7 @@ impl Filters {
     /// When it is another kind of expression, is switched off, or cannot be read.
     pub fn find(&mut self, is_enabled: bool, kind: &str, expression: &str) -> Result<Option<Arc<Filter>>, Error> {
         let unsupported = |reason| Err(Error::FilterUnsupported { kind: kind.to_owned(), reason });
+        self.turn_cost += expression.len();
         match kind {
             _ if is_tag_type(Some(kind)) => Ok(None),
             "SQL92" if is_enabled => {
@@ -149,10 +173,22 @@ impl Filters {
         }
     }
 
+    /// Starts to count the work of a new turn.
+    pub fn begin_turn(&mut self) {
+        self.turn_cost = 0;
+    }
+
+    /// Whether this turn has done so much work on expressions that further requests must wait for the next one.
+    #[must_use]
+    pub fn is_turn_spent(&self) -> bool {
+        self.turn_cost >= TURN_COST_MAX
+    }
+
     fn read(&mut self, expression: &str) -> Result<Arc<Filter>, SyntaxError> {
         if let Some(filter) = self.known.get(expression) {
             return Ok(Arc::clone(filter));
         }
+        self.turn_cost += PARSE_COST * expression.len();
         let filter = Arc::new(Filter::parse(expression)?);
         if let Some(characters) = filter.ignored_from() {
             let expression: String = expression.chars().take(SHOWN_MAX).collect();
@@ -163,7 +199,7 @@ impl Filters {
             );
         }
         if self.bytes + expression.len() > KEPT_BYTES_MAX {
-            *self = Filters::default();
+            (self.known, self.bytes) = (HashMap::new(), 0);
         }
         self.bytes += expression.len();
         self.known.insert(expression.to_owned(), Arc::clone(&filter));

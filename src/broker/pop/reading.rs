@@ -9,6 +9,7 @@ use bytes::Bytes;
 use super::cursors::offset_by_age;
 use super::polls::Poll;
 use super::{Found, Scanned};
+use crate::broker::consumption::filter_budget::FilterBudget;
 use crate::broker::consumption::leases::{CheckpointId, GroupQueue, Lease};
 use crate::broker::consumption::offsets::TopicGroup;
 use crate::broker::consumption::retry_filter::RetryFilter;
@@ -163,7 +164,8 @@ impl Scan for ReadMessages {
         for NewQueue { queue, range } in &self.new_queues {
             starts.push((queue.clone(), offset_by_age(view, queue, *range, patience)?));
         }
-        let mut reader = Reader { view, patience, bytes: 0, passed: 0, room: 0, answer_bytes: 0 };
+        let budget = FilterBudget::new(patience);
+        let mut reader = Reader { view, patience, budget, bytes: 0, passed: 0, room: 0, answer_bytes: 0 };
         let mut supplies = self.supplies.clone();
         let mut batches = Vec::with_capacity(self.routes.len());
         for Route { poll, stops, is_repetition } in &self.routes {
@@ -205,6 +207,7 @@ impl Scan for ReadMessages {
 struct Reader<'a> {
     view: &'a View,
     patience: Patience,
+    budget: FilterBudget,
     bytes: usize,
     passed: i64,
     /// Messages that the present poll may still take.
@@ -214,7 +217,11 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     fn goes_on(&self) -> bool {
-        self.room > 0 && self.answer_bytes < ANSWER_BYTES && self.bytes < READ_BYTES && self.passed < PASSED_MAX
+        self.room > 0
+            && self.answer_bytes < ANSWER_BYTES
+            && self.bytes < READ_BYTES
+            && self.passed < PASSED_MAX
+            && !self.budget.is_spent()
     }
 
     fn take(&mut self, supply: &mut Supply, poll: &Poll) -> Result<Portion, ReadError> {
@@ -271,9 +278,13 @@ impl Reader<'_> {
             }
             // After a reset a message may be both in flight and fresh.
             let is_taken = messages.iter().any(|message| message.lease.offset == stored.queue_offset);
-            if !is_taken && poll.filter.as_ref().is_none_or(|filter| filter.matches(&stored.properties_text())) {
+            let behind = stored.queue_offset + 1;
+            if !is_taken && poll.filter.as_ref().map_or(Ok(true), |filter| self.budget.matches(filter, &stored))? {
                 let lease = Lease { offset: stored.queue_offset, physical: stored.physical_offset, ..Lease::default() };
                 self.keep(Message { lease, before: None, record }, messages);
+            }
+            if self.budget.is_spent() {
+                return Ok(behind.max(request.from + 1).min(read.next));
             }
         }
         Ok(read.next)

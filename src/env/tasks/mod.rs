@@ -7,6 +7,7 @@ mod disk;
 mod fair;
 mod reserve;
 mod turns;
+mod yielding;
 
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
@@ -21,6 +22,7 @@ use tokio_util::task::TaskTracker;
 use disk::Waiting;
 use fair::{Share, Shares};
 use turns::InTurn;
+pub use yielding::let_others_run;
 
 /// What a task is for; the closed list of all tasks of the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

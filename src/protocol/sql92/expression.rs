@@ -4,17 +4,23 @@ use std::cmp::Ordering;
 
 use super::value::{Incomparable, Value, compare, compare_amounts};
 
+/// The cost of one node of an expression, beside the bytes that it scans.
+const NODE_COST: usize = 10;
+
+/// A property, as an index into the distinct names that the expression uses.
+pub(super) type PropertyIndex = usize;
+
 /// An expression or a part of one. From `Condition` on they are true, false or unknown.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Expression {
     /// A text, a number, TRUE or FALSE; none is NULL.
     Literal(Option<Value<String>>),
     /// The value of a property, which is a text.
-    Property(String),
+    Property(PropertyIndex),
     /// `-x`.
     Negative(Box<Expression>),
     /// A property where a condition is expected. As no text is TRUE, it is false or, without the property, unknown.
-    Condition(String),
+    Condition(PropertyIndex),
     Not(Box<Expression>),
     And(Vec<Expression>),
     Or(Vec<Expression>),
@@ -28,7 +34,7 @@ pub(super) enum Expression {
     },
     /// `property IN (texts)`, or NOT. The texts are sorted.
     In {
-        property: String,
+        property: PropertyIndex,
         texts: Vec<String>,
         not: bool,
     },
@@ -79,8 +85,8 @@ impl Place {
     }
 }
 
-/// The properties of a message.
-pub(super) type Properties<'a> = dyn Fn(&str) -> Option<&'a str> + 'a;
+/// The values that a message has for the expression's properties, by [`PropertyIndex`].
+pub(super) type Properties<'a> = [Option<&'a str>];
 
 type Answer = Result<Option<bool>, Incomparable>;
 
@@ -94,11 +100,46 @@ impl Expression {
         }
     }
 
+    /// An upper bound on the cost of an evaluation, without the bytes of property values. Adds to `scans` how often
+    /// each property's value may be scanned in full.
+    pub(super) fn cost(&self, scans: &mut [usize]) -> usize {
+        let sum = |parts: &[Expression], scans: &mut [usize]| parts.iter().map(|part| part.cost(scans)).sum::<usize>();
+        let operands = match self {
+            Expression::Literal(Some(Value::Text(text))) => text.len(),
+            Expression::Literal(_) | Expression::Condition(_) => 0,
+            Expression::Property(property) => {
+                scans[*property] += 1;
+                0
+            }
+            Expression::Negative(of) | Expression::Not(of) | Expression::IsNull(of) => of.cost(scans),
+            Expression::And(conditions) | Expression::Or(conditions) => sum(conditions, scans),
+            Expression::Equal(operands) => match &**operands {
+                // The comparison ends with the literal, however long the property is.
+                [Expression::Property(_), literal @ Expression::Literal(Some(Value::Text(_)))] => literal.cost(scans),
+                operands => sum(operands, scans),
+            },
+            Expression::Ordered(_, operands) => sum(&**operands, scans),
+            Expression::Between { operands, .. } => {
+                // The value is parsed once for each bound.
+                if let Expression::Property(property) = operands[0] {
+                    scans[property] += 1;
+                }
+                sum(&**operands, scans)
+            }
+            Expression::In { texts, .. } => {
+                let comparisons = texts.len().checked_ilog2().unwrap_or(0) as usize + 1;
+                comparisons * (NODE_COST + texts.iter().map(String::len).max().unwrap_or(0))
+            }
+            Expression::Part { of, part, .. } => of.cost(scans) + part.len(),
+        };
+        NODE_COST + operands
+    }
+
     /// Its value for a message; NULL is none.
     fn value<'a>(&'a self, properties: &Properties<'a>) -> Result<Option<Value<&'a str>>, Incomparable> {
         match self {
             Expression::Literal(value) => Ok(value.as_ref().map(Value::borrowed)),
-            Expression::Property(name) => Ok(properties(name).map(Value::Text)),
+            Expression::Property(property) => Ok(properties[*property].map(Value::Text)),
             Expression::Negative(of) => Ok(of.value(properties)?.and_then(Value::negated)),
             condition => Ok(condition.holds(properties)?.map(Value::Boolean)),
         }
@@ -111,7 +152,7 @@ impl Expression {
                 let value = self.value(properties)?;
                 Ok(value.and_then(|value| if let Value::Boolean(value) = value { Some(value) } else { None }))
             }
-            Expression::Condition(property) => Ok(properties(property).map(|_| false)),
+            Expression::Condition(property) => Ok(properties[*property].map(|_| false)),
             Expression::Not(condition) => Ok(condition.holds(properties)?.map(|holds| !holds)),
             Expression::And(conditions) => joined(false, conditions.iter().map(|one| one.holds(properties))),
             Expression::Or(conditions) => joined(true, conditions.iter().map(|one| one.holds(properties))),
@@ -127,7 +168,7 @@ impl Expression {
             Expression::Between { operands, not } => between(operands, *not, properties),
             Expression::In { property, texts, not } => {
                 let is_one = |text: &str| texts.binary_search_by(|one| one.as_str().cmp(text)).is_ok();
-                Ok(properties(property).map(|text| is_one(text) != *not))
+                Ok(properties[*property].map(|text| is_one(text) != *not))
             }
             Expression::Part { place, of, part, not } => {
                 // Unlike other conditions these are false, not unknown, without the property.

@@ -8,26 +8,30 @@
 //! operand      + operand | - operand | NOT operand | literal | property | ( any )
 //! ```
 
-use super::expression::{Expression, Order, Place};
+use hashbrown::HashMap;
+
+use super::expression::{Expression, Order, Place, PropertyIndex};
 use super::value::{self, Value};
 use super::words::{Word, Words};
-use super::{LENGTH_MAX, NESTING_MAX, SyntaxError};
+use super::{Filter, LENGTH_MAX, NESTING_MAX, SyntaxError};
 
 type Parsed = Result<Expression, SyntaxError>;
 
-/// The condition that a text begins with, and how many characters of it count if others follow.
-pub(super) fn parse(text: &str) -> Result<(Expression, Option<usize>), SyntaxError> {
+/// Parses the condition that a text begins with.
+pub(super) fn parse(text: &str) -> Result<Filter, SyntaxError> {
     let words = Words::new(text);
     if text.len() > LENGTH_MAX {
         return Err(words.error(0, "an expression of more than 64 KiB"));
     }
-    let mut parser = Parser { words, place: 0, word: Word::End, nesting: 0 };
+    let mut parser = Parser { words, place: 0, word: Word::End, nesting: 0, names: HashMap::new() };
     parser.next()?;
     let start = parser.place;
     let expression = parser.any()?;
     let condition = parser.condition(start, expression)?;
-    let ignored = (parser.word != Word::End).then(|| text[..parser.place].chars().count());
-    Ok((condition, ignored))
+    let ignored_from = (parser.word != Word::End).then(|| text[..parser.place].chars().count());
+    let mut scans = vec![0; parser.names.len()];
+    let fixed_cost = condition.cost(&mut scans);
+    Ok(Filter { condition, names: parser.names, scans, fixed_cost, ignored_from })
 }
 
 struct Parser<'t> {
@@ -36,6 +40,7 @@ struct Parser<'t> {
     word: Word<'t>,
     place: usize,
     nesting: usize,
+    names: HashMap<String, PropertyIndex>,
 }
 
 impl<'t> Parser<'t> {
@@ -77,7 +82,7 @@ impl<'t> Parser<'t> {
     /// What stands at `place`, as something that may be true.
     fn condition(&self, place: usize, expression: Expression) -> Parsed {
         match expression {
-            Expression::Property(name) => Ok(Expression::Condition(name)),
+            Expression::Property(property) => Ok(Expression::Condition(property)),
             condition if condition.is_condition() => Ok(condition),
             _ => Err(self.words.error(place, "a value where a condition is expected")),
         }
@@ -251,7 +256,10 @@ impl<'t> Parser<'t> {
                 self.expect(Word::Close, ") is expected")?;
                 inner
             }
-            Word::Name(name) => Expression::Property(name.to_owned()),
+            Word::Name(name) => {
+                let next = self.names.len();
+                Expression::Property(*self.names.entry_ref(name).or_insert(next))
+            }
             literal => Expression::Literal(self.literal(place, literal)?),
         };
         self.nesting -= 1;

@@ -22,7 +22,10 @@ mod words;
 
 use std::fmt;
 
-use self::expression::Expression;
+use hashbrown::HashMap;
+use smallvec::{SmallVec, smallvec};
+
+use self::expression::{Expression, PropertyIndex};
 pub use self::value::Incomparable;
 use super::properties;
 
@@ -31,6 +34,9 @@ pub const LENGTH_MAX: usize = 64 * 1024;
 
 /// How deep parentheses, `NOT` and signs may stand in each other.
 pub const NESTING_MAX: usize = 100;
+
+/// The cost of splitting one byte of a message's properties into names and values, and of looking the names up.
+const PROPERTY_BYTE_COST: usize = 4;
 
 /// An expression that no message can be held against.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,6 +65,11 @@ impl fmt::Display for SyntaxError {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Filter {
     condition: Expression,
+    names: HashMap<String, PropertyIndex>,
+    /// How often an evaluation may scan the value of each property.
+    scans: Vec<usize>,
+    /// The part of [`Evaluation::cost`] that does not depend on the message.
+    fixed_cost: usize,
     ignored_from: Option<usize>,
 }
 
@@ -71,8 +82,7 @@ impl Filter {
     /// # Errors
     /// [`SyntaxError`] with the place.
     pub fn parse(text: &str) -> Result<Filter, SyntaxError> {
-        let (condition, ignored_from) = grammar::parse(text)?;
-        Ok(Filter { condition, ignored_from })
+        grammar::parse(text)
     }
 
     /// How many characters count, if others follow.
@@ -86,13 +96,49 @@ impl Filter {
     /// # Errors
     /// [`Incomparable`] when a property is not what it is compared with.
     pub fn evaluate(&self, properties: &str) -> Result<Option<bool>, Incomparable> {
-        self.condition.holds(&|name| properties::get(properties, name))
+        self.condition.holds(&self.prepare(properties).values)
     }
 
     /// Whether a message with these properties is wanted for certain.
     #[must_use]
     pub fn matches(&self, properties: &str) -> bool {
-        self.evaluate(properties) == Ok(Some(true))
+        self.prepare(properties).matches()
+    }
+
+    /// Finds the values that the expression uses, in one pass over a message's properties.
+    #[must_use]
+    pub fn prepare<'a>(&'a self, properties: &'a str) -> Evaluation<'a> {
+        let mut values = smallvec![None; self.names.len()];
+        let mut cost = self.fixed_cost + PROPERTY_BYTE_COST * properties.len();
+        for (name, value) in properties::iter(properties) {
+            if let Some(&index) = self.names.get(name) {
+                values[index] = Some(value);
+                cost = cost.saturating_add(self.scans[index].saturating_mul(value.len()));
+            }
+        }
+        Evaluation { condition: &self.condition, values, cost }
+    }
+}
+
+/// A filter that is about to be evaluated for one message.
+#[derive(Debug)]
+pub struct Evaluation<'a> {
+    condition: &'a Expression,
+    values: SmallVec<[Option<&'a str>; 8]>,
+    cost: usize,
+}
+
+impl Evaluation<'_> {
+    /// An upper bound on the work of the evaluation. One unit is about the work of scanning one byte.
+    #[must_use]
+    pub fn cost(&self) -> usize {
+        self.cost
+    }
+
+    /// Whether the message is wanted for certain.
+    #[must_use]
+    pub fn matches(&self) -> bool {
+        self.condition.holds(&self.values) == Ok(Some(true))
     }
 }
 

@@ -115,3 +115,36 @@ fn no_expression_is_too_deep_or_too_long_for_the_stack() {
     assert!(Filter::parse(&chain(" = 5 OR a", 5_000)).is_ok_and(|filter| filter.matches(PROPERTIES)));
     assert!(Filter::parse(&" ".repeat(LENGTH_MAX + 1)).is_err());
 }
+
+#[test]
+fn an_integer_literal_does_not_match_a_property_with_a_fraction() {
+    let matches = |expression: &str, amount: &str| {
+        Filter::parse(expression).unwrap().matches(&format!("amount\u{1}{amount}\u{2}"))
+    };
+    assert!(matches("amount > 100", "150"));
+    assert!(!matches("amount > 100", "150.5"));
+    assert!(!matches("NOT (amount > 100)", "150.5"));
+    assert!(!matches("amount > 100", "3000000000"));
+    for amount in ["150", "150.5", "3000000000"] {
+        assert!(matches("amount > 100.0", amount), "{amount}");
+    }
+}
+
+#[test]
+fn the_last_of_two_properties_with_one_name_counts() {
+    assert!(Filter::parse("a = 2").unwrap().matches("a\u{1}1\u{2}a\u{1}2\u{2}"));
+}
+
+#[test]
+fn the_cost_covers_every_scan_of_a_long_value() {
+    const TERMS: usize = 100;
+    const VALUE_BYTES: usize = 10_000;
+    let properties = format!("a\u{1}{}\u{2}", "0".repeat(VALUE_BYTES));
+    let cost = |term: &str| Filter::parse(&[term; TERMS].join(" OR ")).unwrap().prepare(&properties).cost();
+    for (term, scans) in [("a CONTAINS 'x'", 1), ("a > 1", 1), ("a = 1", 1), ("a <> a", 2), ("a BETWEEN 1 AND 2", 2)] {
+        assert!(cost(term) >= scans * TERMS * VALUE_BYTES, "{term}");
+    }
+    for term in ["a = 'x'", "a IN ('x', 'y')", "b > 1"] {
+        assert!(cost(term) < 10 * VALUE_BYTES, "{term}");
+    }
+}

@@ -1,5 +1,6 @@
-//! A consumer's filter as brokers take it. Pure.
+//! A consumer's filter as brokers take it.
 
+use crate::env::let_others_run;
 use crate::protocol::body::heartbeat::SubscriptionData;
 use crate::protocol::filter::FilterError;
 use crate::protocol::ids::Millis;
@@ -10,6 +11,16 @@ use crate::protocol::{filter, sql92};
 use crate::proxy::Error;
 use crate::proxy::api::{Code, FilterExpression, FilterType};
 use crate::proxy::error::require;
+
+/// A call yields after it has parsed an expression of more bytes than this.
+const SHORT_EXPRESSION_BYTES: usize = 1024;
+
+/// Lets other tasks run if [`subscription`] had a long expression to parse. A connection may bring many of them at once.
+pub(super) async fn yield_after(filter: Option<&FilterExpression>) {
+    if filter.is_some_and(|filter| filter.expression.len() > SHORT_EXPRESSION_BYTES) {
+        let_others_run().await;
+    }
+}
 
 pub(super) fn subscription(
     topic: &str,

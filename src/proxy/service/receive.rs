@@ -100,6 +100,7 @@ impl<'a> Poll<'a> {
         let resource = queue.and_then(|queue| queue.topic.clone());
         let (topic, group_name) = (topic_of(&resource)?, group_of(&request.group)?);
         let wanted = filter::subscription(topic, request.filter_expression.as_ref(), shared.wall())?;
+        filter::yield_after(request.filter_expression.as_ref()).await;
         let asked = || invisible_millis(shared, request.invisible_duration, shared.options.invisible_min);
         let asked = (!request.auto_renew).then(asked).transpose()?;
         require!(request.batch_size > 0, BadRequest, "the batch size is {}", request.batch_size);

@@ -71,6 +71,7 @@ async fn of_consumer(
     for entry in &subscription.subscriptions {
         // A wrong filter is refused where it is used: some clients wait for their settings for ever.
         topics.extend(filter::subscription(topic_of(&entry.topic)?, entry.expression.as_ref(), shared.wall()).ok());
+        filter::yield_after(entry.expression.as_ref()).await;
     }
     let route = match topics.first() {
         Some(first) => shared.routes.topic(&first.topic).await.ok(),

@@ -6,6 +6,7 @@ mod clients;
 mod dead_letters;
 mod decisions;
 mod figures;
+mod filter_work;
 mod messages;
 mod plain;
 mod pulling;

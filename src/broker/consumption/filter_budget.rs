@@ -1,0 +1,51 @@
+//! Limits the SQL92 filtering that one read may do.
+//!
+//! The client chooses both the expression and the properties, so a limit on the number of messages does not bound the
+//! work. A read ends when its budget is spent, and the broker continues with a new read after other tasks have run.
+
+use crate::protocol::record::RecordView;
+use crate::protocol::sql92::Filter;
+use crate::store::{Patience, ReadError};
+
+/// The work of one read, in the units of [`crate::protocol::sql92::Evaluation::cost`].
+const READ_COST_MAX: usize = 500_000;
+
+/// Reading this many bytes of a record costs one unit.
+const RECORD_BYTES_PER_UNIT: usize = 8;
+
+/// The work that one read has done.
+#[derive(Debug)]
+pub struct FilterBudget {
+    spent: usize,
+    patience: Patience,
+}
+
+impl FilterBudget {
+    /// The budget of a read that begins.
+    #[must_use]
+    pub fn new(patience: Patience) -> FilterBudget {
+        FilterBudget { spent: 0, patience }
+    }
+
+    /// Whether the read must end before the next message.
+    #[must_use]
+    pub fn is_spent(&self) -> bool {
+        self.spent >= READ_COST_MAX
+    }
+
+    /// Evaluates the filter for one message and charges the work.
+    ///
+    /// # Errors
+    /// [`ReadError::WouldBlock`] on a runtime thread, when this message alone would exceed the budget. An evaluation
+    /// cannot be interrupted, so the read has to be repeated on the I/O pool.
+    pub fn matches(&mut self, filter: &Filter, record: &RecordView<'_>) -> Result<bool, ReadError> {
+        let properties = record.properties_text();
+        let evaluation = filter.prepare(&properties);
+        if evaluation.cost() > READ_COST_MAX && self.patience == Patience::CachedOnly {
+            return Err(ReadError::WouldBlock);
+        }
+        self.spent =
+            self.spent.saturating_add(evaluation.cost()).saturating_add(record.bytes.len() / RECORD_BYTES_PER_UNIT);
+        Ok(evaluation.matches())
+    }
+}
