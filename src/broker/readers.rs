@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Semaphore;
 
 use crate::env::mailbox::Sender;
-use crate::env::{Share, TaskKind, Tasks};
+use crate::env::{Share, TaskKind, Tasks, let_sockets_be_polled};
 use crate::protocol::command::Command;
 use crate::protocol::filter::TagFilter;
 use crate::protocol::ids::{Millis, QueueOffset};
@@ -127,7 +127,12 @@ impl Readers {
                     readers.leave(pulled).await;
                     slot.answer(answer);
                 }
-                Ok(batch) => readers.report(Inbound::NothingPulled { pull, read: batch.read, slot }).await,
+                Ok(batch) => {
+                    if pull.search.is_some() {
+                        let_sockets_be_polled().await;
+                    }
+                    readers.report(Inbound::NothingPulled { pull, read: batch.read, slot }).await;
+                }
                 Err(error) => slot.answer(error.to_response()),
             }
         });
@@ -207,6 +212,9 @@ impl Readers {
     async fn run_scan(&self, scan: Arc<dyn Scan>) -> Event {
         let wanted = Arc::clone(&scan);
         let event = self.read(move |view, patience| wanted.read(view, patience)).await;
+        if scan.is_filtering() {
+            let_sockets_be_polled().await;
+        }
         event.unwrap_or_else(|error| scan.failed(error.to_string()))
     }
 

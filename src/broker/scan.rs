@@ -19,6 +19,11 @@ pub trait Scan: Debug + Send + Sync {
     /// [`ReadError`].
     fn read(&self, view: &View, patience: Patience) -> Result<Event, ReadError>;
 
+    /// Whether the read evaluates SQL92 expressions, so that many like it may follow without a pause.
+    fn is_filtering(&self) -> bool {
+        false
+    }
+
     /// What the core hears when the read has failed.
     fn failed(&self, reason: String) -> Event;
 

@@ -42,7 +42,7 @@ pub use rotated_file::RotatedFile;
 pub use signals::ignores_hangup;
 pub use stream::{ReadHalf, Stream, WriteHalf};
 pub use system_disk::SystemDisk;
-pub use tasks::{Panicked, TaskKind, Tasks, let_others_run};
+pub use tasks::{Panicked, TaskKind, Tasks, let_others_run, let_sockets_be_polled};
 pub use tls::{Certificate, CertificateError, Tls, TlsMode};
 pub use usage::{Process, Usage};
 

@@ -187,6 +187,10 @@ impl Scan for ReadMessages {
         Ok(self.event(starts, Ok(batches)))
     }
 
+    fn is_filtering(&self) -> bool {
+        self.routes.iter().any(|route| route.poll.filter.is_some())
+    }
+
     fn failed(&self, reason: String) -> Event {
         self.event(Vec::new(), Err(reason))
     }

@@ -22,7 +22,7 @@ use tokio_util::task::TaskTracker;
 use disk::Waiting;
 use fair::{Share, Shares};
 use turns::InTurn;
-pub use yielding::let_others_run;
+pub use yielding::{let_others_run, let_sockets_be_polled};
 
 /// What a task is for; the closed list of all tasks of the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -24,3 +24,15 @@ impl Future for LetOthersRun {
         Poll::Pending
     }
 }
+
+/// The operations that the runtime allows a task in one poll.
+const RUNTIME_BUDGET: usize = 128;
+
+/// Waits until the runtime has polled its sockets. Tasks that keep waking each other would otherwise delay that for 61
+/// polls. It uses up the task's budget instead of calling `yield_now`, so that another thread can take the task over if
+/// this one blocks on a disk (`turns.rs`).
+pub async fn let_sockets_be_polled() {
+    for _ in 0..=RUNTIME_BUDGET {
+        tokio::task::coop::consume_budget().await;
+    }
+}
