@@ -267,6 +267,9 @@ impl Machine {
 
     /// Carries out actions until none is left, then what time and the store want.
     fn settle(&mut self, now: Now, day: i64, actions: &mut Vec<Action>, host: &mut impl Host) {
+        if self.store.awaits_epoch() && self.core.leadership.log.epoch_log.is_saved() {
+            self.store.epoch_saved();
+        }
         self.carry_out(now, actions, host);
         self.follow(now, actions);
         self.carry_out(now, actions, host);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::config::{Broker, Dledger, Role};
-use crate::env::{Device, Disk, Env, Share, TaskKind, mailbox};
+use crate::env::{Device, Disk, Env, Share, TaskKind, is_disk_full, mailbox};
 use crate::protocol::ha::Epoch;
 use crate::protocol::ids::{BrokerIdentity, Moment, Now, PhysicalOffset, QueueId};
 use crate::protocol::raft::{Envelope, MemberId};
@@ -269,10 +269,14 @@ pub fn open(
     let folder = config.store.config_dir();
     disk.create_dir(&folder).map_err(|error| unreadable(&folder, ConfigFile::Topics, &error))?;
     let (tables, lost) = files::load(&**disk, &config.store)?;
-    let epochs = epochs(config, &**disk, &store, leads.then(|| Birth::new(now.wall, seed)))?;
+    let (epochs, lacks_epoch) = epochs(config, &**disk, &store, leads.then(|| Birth::new(now.wall, seed)))?;
     let loaded = Loaded { epochs, slaves, awaited, ..tables };
     let mut core = Core::new(Arc::clone(config), store.view(), &loaded, now, seed)
         .map_err(|(file, error)| unreadable(&folder, file, &error))?;
+    if lacks_epoch {
+        core.leadership.log.epoch_log.lead(store.written());
+        store.await_epoch();
+    }
     let timers = store.view().queue_range(WHEEL_TIMER, QueueId(0));
     if !config.timers.enabled && timers.min < timers.max {
         tracing::warn!(broker = %config.identity, "the log has timers, and timerWheelEnable is false: those that wait are not delivered and expire");
@@ -368,8 +372,8 @@ fn slaves(config: &Broker, disk: &dyn Disk) -> Result<(Slaves, Option<Slaves>), 
 
 /// Who wrote which part of the log. A master begins a new epoch with each start: what it may have lost since its followers
 /// last heard of it is told apart by that from what it writes now. One that waits for others does so when it has what they have. `birth` decides
-/// the number of an epoch that begins now.
-fn epochs(config: &Broker, disk: &dyn Disk, store: &Store, birth: Option<Birth>) -> Result<Epochs, StartError> {
+/// the number of an epoch that begins now. Also returns whether that epoch is missing, because the disk is full.
+fn epochs(config: &Broker, disk: &dyn Disk, store: &Store, birth: Option<Birth>) -> Result<(Epochs, bool), StartError> {
     let path = config.epoch_file();
     let wrong = |reason: String| StartError::Epochs { path: path.display().to_string(), reason };
     let backup = path.with_extension("bak");
@@ -394,10 +398,18 @@ fn epochs(config: &Broker, disk: &dyn Disk, store: &Store, birth: Option<Birth>)
             epochs.begin(Epoch { number: 1, start: first });
         }
         epochs.advance(first);
-        epochs.begin(Epoch { number: epochs.next_number(birth), start: end });
-        disk.replace(&path, epochs.to_file().as_bytes(), Some(&backup)).map_err(|error| wrong(error.to_string()))?;
+        let mut begun = epochs.clone();
+        begun.begin(Epoch { number: epochs.next_number(birth), start: end });
+        match disk.replace(&path, begun.to_file().as_bytes(), Some(&backup)) {
+            Ok(()) => epochs = begun,
+            Err(error) if is_disk_full(&error) => {
+                tracing::warn!(path = %path.display(), %error, "the new epoch is not saved yet; the broker only serves reads until the disk has room");
+                return Ok((epochs, true));
+            }
+            Err(error) => return Err(wrong(error.to_string())),
+        }
     }
-    Ok(epochs)
+    Ok((epochs, false))
 }
 
 #[cfg(test)]

@@ -51,6 +51,12 @@ impl DiskSpace {
     }
 }
 
+/// Whether a call failed for lack of blocks, inodes or quota.
+#[must_use]
+pub fn is_disk_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
 /// Files with the same device share one physical sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DeviceId(pub u64);

@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::owner::Foreign;
+use crate::env::is_disk_full;
 use crate::protocol::ids::PhysicalOffset;
 
 /// Why a store cannot be opened or cannot go on.
@@ -117,8 +118,7 @@ impl Error {
     /// Whether the disk was full: the one failure that may go away by itself.
     #[must_use]
     pub fn is_disk_full(&self) -> bool {
-        matches!(self, Error::Io { source, .. }
-            if matches!(source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded))
+        matches!(self, Error::Io { source, .. } if is_disk_full(source))
     }
 }
 

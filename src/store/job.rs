@@ -425,7 +425,8 @@ impl Stop {
         }
         if self.clean {
             let abort = shared.options.store.abort();
-            disk.remove(&abort).map_err(Error::io("delete", &abort))?;
+            reserve::remove_abort(disk, &abort, &shared.options.store.reserve())
+                .map_err(Error::io("delete", &abort))?;
             let root = &shared.options.store.root;
             disk.sync_dir(root).map_err(Error::io("sync", root))?;
         }

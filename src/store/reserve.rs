@@ -1,29 +1,39 @@
-//! A little space that a full disk still has: without some a broker that was killed then could not start, and nobody could read what it holds.
+//! A little space and one inode that are kept back, so that a broker can start on a full disk and serve reads.
 //!
-//! The file `reserve` takes it up while there is plenty, and goes when the store is opened and finds none.
+//! The file `reserve` occupies them while there is plenty of space, and is deleted when a start finds none.
 
+use std::io;
 use std::path::Path;
 
 use super::error::Error;
 use crate::env::{Disk, DiskSpace, OpenMode};
 
-/// Room for the small files that a start writes: the mark of a running broker, the epochs, what a member of a DLedger group has promised.
+/// Room for the small files that a start writes: `abort`, the epochs, and the Raft state of a DLedger member.
 const RESERVE_BYTES: usize = 64 << 10;
-/// It is taken when there is so much more.
+/// The reserve is created when this many times its size is available.
 const PLENTY: u64 = 64;
 
-/// Takes the space, if there is plenty and it is not taken yet.
+/// Creates or completes the reserve, if there is plenty of space.
 pub(super) fn keep(disk: &dyn Disk, path: &Path, space: DiskSpace) -> Result<(), Error> {
-    if disk.exists(path) || space.available < PLENTY * RESERVE_BYTES as u64 {
+    if space.available < PLENTY * RESERVE_BYTES as u64 {
         return Ok(());
     }
     let file = disk.open(path, OpenMode::Create { len: 0 }).map_err(Error::io("make", path))?;
+    if file.size().map_err(Error::io("look at", path))? >= RESERVE_BYTES as u64 {
+        return Ok(());
+    }
     // Zeros could become a hole.
     file.write_all_at(0, &[b'.'; RESERVE_BYTES]).and_then(|()| file.sync()).map_err(Error::io("write", path))
 }
 
-/// Does what needs a little space, and gives it the reserve if there is none.
-pub(super) fn with_room(disk: &dyn Disk, path: &Path, act: impl Fn() -> Result<(), Error>) -> Result<(), Error> {
+/// Removes the file `abort` at a clean stop. If the reserve is used up, `abort` becomes the new one, so that no other
+/// program takes the block and the inode that the next start needs.
+pub(super) fn remove_abort(disk: &dyn Disk, abort: &Path, path: &Path) -> io::Result<()> {
+    if !disk.exists(path) && disk.rename(abort, path).is_ok() { Ok(()) } else { disk.remove(abort) }
+}
+
+/// Runs `act`. If the disk is full, deletes the reserve and runs it again.
+pub(super) fn with_room<T>(disk: &dyn Disk, path: &Path, act: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
     match act() {
         Err(error) if error.is_disk_full() && disk.exists(path) => {
             tracing::warn!(%error, "the disk is full, its reserve is used up");

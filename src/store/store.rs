@@ -74,6 +74,8 @@ pub struct Store {
     /// It was opened with less than its group had committed.
     lacks_committed: bool,
     disk_full: Option<String>,
+    /// Nothing may be appended, because the epoch that it would belong to is not on disk.
+    awaits_epoch: bool,
     ahead: Ahead,
     pub(super) stopping: bool,
     lock: Option<Box<dyn LockGuard>>,
@@ -116,6 +118,7 @@ impl Store {
             poisoned: None,
             lacks_committed: committed.is_some_and(|committed| committed > end),
             disk_full: None,
+            awaits_epoch: false,
             stopping: false,
             lock: Some(lock),
             damaged,
@@ -143,6 +146,22 @@ impl Store {
         self.damaged
     }
 
+    /// Refuses all appends until [`Store::epoch_saved`]. For a master that started without room to save its new epoch.
+    pub fn await_epoch(&mut self) {
+        self.awaits_epoch = true;
+    }
+
+    /// Whether appends are refused for that reason.
+    #[must_use]
+    pub fn awaits_epoch(&self) -> bool {
+        self.awaits_epoch
+    }
+
+    /// The owner's epochs are on disk.
+    pub fn epoch_saved(&mut self) {
+        self.awaits_epoch = false;
+    }
+
     /// What other tasks read from.
     #[must_use]
     pub fn view(&self) -> View {
@@ -164,6 +183,12 @@ impl Store {
         entry: &dyn Fn(usize) -> Entry<'a>,
         now: Millis,
     ) -> Vec<Result<Appended, AppendError>> {
+        if self.awaits_epoch {
+            return vec![
+                Err(AppendError::DiskFull("the broker has not been able to save its epoch".to_owned()));
+                count
+            ];
+        }
         let following = (!self.is_leading()).then_some(AppendError::NotLeading);
         if let Some(refusal) = self.refusal().or(following) {
             return vec![Err(refusal); count];

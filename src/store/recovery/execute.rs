@@ -1,5 +1,6 @@
 //! Carries the plan out.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::super::checkpoint::Checkpoint;
@@ -24,7 +25,7 @@ use super::plan::{self, Evidence, Plan};
 use super::{Phase, Progress};
 use crate::env::Disk;
 use crate::protocol::ids::{Millis, PhysicalOffset};
-use crate::protocol::record::BodyCrc;
+use crate::protocol::record::{BLANK_SIZE, BodyCrc};
 
 /// The log is read in pieces of this many bytes; progress is reported after each.
 const WINDOW_BYTES: usize = 4 << 20;
@@ -62,6 +63,8 @@ pub(super) struct Recovery<'a> {
     shortened: Vec<Arc<Queue>>,
     unsynced_files: Vec<QueueFile>,
     unsynced_index: Vec<u64>,
+    /// For each full log file that was read, by its start: where its data ends. The rest of the file is a hole.
+    data_ends: BTreeMap<i64, PhysicalOffset>,
     /// Units in memory.
     tail_units: usize,
     /// The disk has no room for queues and index: what belongs there stays in memory, so that the store opens and is read.
@@ -106,6 +109,7 @@ pub(super) fn execute(
         shortened: Vec::new(),
         unsynced_files: Vec::new(),
         unsynced_index: Vec::new(),
+        data_ends: BTreeMap::new(),
         tail_units: 0,
         is_crammed: false,
         committed,
@@ -265,7 +269,8 @@ impl Recovery<'_> {
                     window = window.slice(len..);
                 }
                 Found::Blank => {
-                    let next = PhysicalOffset(self.shared.log.base_of(position) + self.shared.log.segment_bytes());
+                    self.data_ends.insert(self.shared.log.base_of(position), position + BLANK_SIZE as i64);
+                    let next = self.shared.log.file_end(position);
                     if position < until {
                         self.dispatched = next;
                     }
@@ -367,7 +372,13 @@ impl Recovery<'_> {
             // files keep their dates, by which retention goes.
             let synced = self.evidence.checkpoint.ours.map(|_| self.evidence.checkpoint.queues_position.min(end));
             let unsure = synced.map_or(start, |synced| synced.max(start));
-            self.write_again(unsure, end)?;
+            match self.write_again(unsure, end) {
+                // A copy-on-write file system needs free space even to overwrite.
+                Err(error) if error.is_disk_full() => {
+                    tracing::warn!(%error, "the end of the log is synced without being written again")
+                }
+                written => written?,
+            }
             job::sync_log(&self.shared, unsure, end)?;
         }
         self.shared.log.set_written(end);
@@ -385,17 +396,22 @@ impl Recovery<'_> {
 
     /// Writes the log's bytes over themselves. After a failed sync the kernel takes pages for clean that never reached the disk; a
     /// broker that ended for that reason starts anew on the same machine, finds them in the page cache, and no sync brings
-    /// them to the disk unless they are written once more.
+    /// them to the disk unless they are written once more. Holes are skipped, since filling them would need free space.
     fn write_again(&self, start: PhysicalOffset, end: PhysicalOffset) -> Result<(), Error> {
         let log = &self.shared.log;
         let mut position = start;
         while position < end {
-            let bytes = match log.read_up_to(position, end, WINDOW_BYTES, Patience::MayBlock) {
+            let base = log.base_of(position);
+            let data_end = self.data_ends.get(&base).map_or(end, |data_end| end.min(*data_end));
+            if position >= data_end {
+                position = log.file_end(position);
+                continue;
+            }
+            let bytes = match log.read_up_to(position, data_end, WINDOW_BYTES, Patience::MayBlock) {
                 Ok(Some(bytes)) if !bytes.is_empty() => bytes,
                 Ok(_) | Err(ReadError::WouldBlock) => break,
                 Err(ReadError::Failed(error)) => return Err(error),
             };
-            let base = log.base_of(position);
             let within = (position.0 - base).unsigned_abs();
             log.open(base)?.write_all_at(within, &bytes).map_err(Error::io("write", &log.path_of(base)))?;
             position = position + i64::try_from(bytes.len()).unwrap_or(0);

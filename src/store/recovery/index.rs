@@ -14,6 +14,9 @@ use crate::protocol::ids::PhysicalOffset;
 /// Items read at a time.
 const ITEMS_PER_READ: i32 = 64 * 1024;
 
+/// The smallest unit in which a file system allocates space.
+const SECTOR_BYTES: usize = 512;
+
 /// Loads the files. After a crash, keys of records at or behind `durable` are dropped: they are read from the log again.
 /// Returns the files that were changed.
 pub(super) fn load_index(
@@ -117,8 +120,9 @@ fn cut(index: &Index, file: &dyn File, old: Header, durable: PhysicalOffset) -> 
         }
     }
     if header.count > 1 {
-        let slots: Vec<u8> = newest_of_slot.iter().flat_map(|number| number.to_be_bytes()).collect();
-        file.write_all_at(Header::BYTES as u64, &slots)?;
+        let slots = newest_of_slot.iter().flat_map(|number| number.to_be_bytes());
+        let head: Vec<u8> = [0; Header::BYTES].into_iter().chain(slots).collect();
+        write_slots(file, &head)?;
         file.write_all_at(0, &header.to_bytes())?;
         // Items of an earlier life would be taken for good ones once the log has grown past what they point to. The next settle
         // makes this durable before the checkpoint moves.
@@ -126,4 +130,25 @@ fn cut(index: &Index, file: &dyn File, old: Header, durable: PhysicalOffset) -> 
         file.zero(rest, index.file_bytes() - rest)?;
     }
     Ok(header)
+}
+
+/// Writes the slots, which follow the header in `head`. Sectors that are zero and stay zero are skipped: they may be
+/// holes, and the broker has to start on a full disk.
+fn write_slots(file: &dyn File, head: &[u8]) -> std::io::Result<()> {
+    const ZEROS: [u8; SECTOR_BYTES] = [0; SECTOR_BYTES];
+    let mut old = vec![0; head.len()];
+    file.read_exact_at(0, &mut old)?;
+    let is_zero = |sector: &[u8]| *sector == ZEROS[..sector.len()];
+    let sectors = old.chunks(SECTOR_BYTES).zip(head.chunks(SECTOR_BYTES));
+    let has_data: Vec<bool> = sectors.map(|(old, new)| !is_zero(old) || !is_zero(new)).collect();
+    let mut start = 0;
+    for run in has_data.chunk_by(|one, next| one == next) {
+        let end = head.len().min(start + run.len() * SECTOR_BYTES);
+        if run[0] {
+            let from = start.max(Header::BYTES);
+            file.write_all_at(from as u64, &head[from..end])?;
+        }
+        start = end;
+    }
+    Ok(())
 }

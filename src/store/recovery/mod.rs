@@ -106,6 +106,11 @@ impl Store {
     /// # Errors
     /// The directory is locked or another broker's, a file has a wrong length or is missing, or a call of the file system failed.
     pub fn open(options: Options, disk: Arc<dyn Disk>, now: Now, progress: &Progress) -> Result<Store, Error> {
+        // A start that has failed can always be repeated.
+        reserve::with_room(disk.as_ref(), &options.store.reserve(), || Store::try_open(&options, &disk, now, progress))
+    }
+
+    fn try_open(options: &Options, disk: &Arc<dyn Disk>, now: Now, progress: &Progress) -> Result<Store, Error> {
         progress.enter(Phase::Loading);
         let store = &options.store;
         if let Some(folder) = give_way(store, disk.as_ref(), now.wall)? {
@@ -116,18 +121,18 @@ impl Store {
         for dir in [&store.root, &store.commit_log, &store.consume_queue()] {
             disk.create_dir(dir).map_err(Error::io("create", dir))?;
         }
-        let lock = lock(&options, disk.as_ref())?;
+        let lock = lock(options, disk.as_ref())?;
         forget_unfinished(disk.as_ref(), &store.root);
         if let Some((owner, fresh)) = &options.owner {
             claim(disk.as_ref(), store, owner, *fresh)?;
         }
         let device = disk.device(&store.commit_log).map_err(Error::io("look at", &store.commit_log))?;
-        let evidence = scan::scan(&options, &disk)?;
-        let mark = || reserve::with_room(disk.as_ref(), &store.reserve(), || mark_running(&options, disk.as_ref()));
+        let evidence = scan::scan(options, disk)?;
+        let mark = || reserve::with_room(disk.as_ref(), &store.reserve(), || mark_running(options, disk.as_ref()));
         if !evidence.crashed {
             mark()?;
         }
-        let recovered = execute::execute(options.clone(), &disk, &evidence, progress, now.wall)?;
+        let recovered = execute::execute(options.clone(), disk, &evidence, progress, now.wall)?;
         // The mark that was left behind says whether the power went with it: a start that fails before this must not make the next one forget that.
         if evidence.crashed {
             match mark() {
