@@ -363,6 +363,7 @@ impl Core {
         self.leadership.ask_for_ends(&self.turn, actions);
         keep_timers(&self.catalogue, &mut self.schedule, &self.leadership, &self.turn, actions);
         if self.leadership.begins_deliveries(&self.turn) {
+            self.schedule.delays.wake_for_retention(self.turn.time, self.turn.view.expiring());
             let polls = self.schedule.delays.poll(self.turn.time);
             actions.extend(polls.into_iter().map(|(level, from)| Action::ReadDelayed { level, from }));
         }

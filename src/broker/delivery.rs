@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
-use crate::protocol::properties::key;
+use crate::protocol::properties::{self, key};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name;
 use crate::quorum::Member;
@@ -20,8 +20,8 @@ use super::event::DelayedUnit;
 use super::leadership::Leadership;
 use super::property_limit;
 use super::requests;
-use super::schedule::Schedule;
 use super::schedule::delay::Due;
+use super::schedule::{Schedule, timer};
 use super::stats::{MessageKind, Stats};
 use super::transactions::Transactions;
 use super::turn::Turn;
@@ -53,7 +53,9 @@ impl Core {
         let mut delivering = Vec::new();
         let mut wait = None;
         for unit in units {
-            if let Due::At(due) = self.schedule.delays.due(self.turn.time, level, unit.offset, unit.due) {
+            let due = self.schedule.delays.due(self.turn.time, level, unit.offset, unit.due);
+            let timer = unit.record.as_ref().and_then(|record| as_timer(&self.catalogue, &self.turn, record, due));
+            if let (Due::At(due), None | Some(Err(Undelivered::NotYet | Undelivered::Unreadable))) = (due, &timer) {
                 wait = Some(due);
                 break;
             }
@@ -80,7 +82,13 @@ impl Core {
                 continue;
             };
             delivering.push(unit.offset);
-            actions.push(deliver(&self.catalogue, &self.turn, level, unit.offset, message));
+            actions.push(deliver(
+                &self.catalogue,
+                &self.turn,
+                level,
+                unit.offset,
+                timer.and_then(Result::ok).unwrap_or(message),
+            ));
         }
         self.schedule.delays.read_done(level, next, &delivering, wait);
     }
@@ -107,6 +115,26 @@ fn not_found(schedule: &mut Schedule, leadership: &Leadership, turn: &Turn, leve
     if leadership.others_may_have_more(turn) {
         schedule.delays.not_found(level, offset);
     }
+}
+
+/// The timer that replaces a message whose file retention wants before it can be delivered. A copy in the level's own
+/// queue would start its delay again.
+fn as_timer(catalogue: &Catalogue, turn: &Turn, record: &Bytes, due: Due) -> Option<Result<NewMessage, Undelivered>> {
+    let (now, expiring) = (turn.time, turn.view.expiring().filter(|_| turn.config.timers.enabled && !turn.is_slave())?);
+    let time = match due {
+        Due::Now if turn.view.room_for_pending() > 0 => return None,
+        Due::Now => now.wall,
+        Due::At(due) => due.wall.min(now.wall.plus(due.steady.since(now.steady))),
+    };
+    RecordView::parse(record, BodyCrc::Trust).ok().filter(|record| record.physical_offset < expiring)?;
+    let mut timer = due_message(catalogue, turn, record);
+    if let Ok(message) = &mut timer {
+        timer::wait_until(turn, message, time);
+        if message.properties.len() > properties::LENGTH_MAX {
+            return None;
+        }
+    }
+    Some(timer)
 }
 
 /// A master stores the message; a slave that acts for it has another master do that.
@@ -179,6 +207,10 @@ pub(super) fn count_delivery(
     topic: &Arc<str>,
     appended: &Appended,
 ) {
+    // It is counted when the timer that replaces it is delivered.
+    if **topic == *topic_name::WHEEL_TIMER {
+        return;
+    }
     // The interned name: a name of its own for every message would keep as many alive.
     let topic = catalogue.topics.get(topic).map_or(topic, |(name, _)| name).clone();
     stats.appended(turn.time.steady, &topic, Some(MessageKind::Delay), appended);

@@ -1,18 +1,22 @@
 //! What the parts of a broker still need of its log, as retention is told (`store/needed.rs`).
 
 use super::action::AfterAppend;
-use super::core::Core;
+use super::consumption::Consumption;
 use super::leadership::Leadership;
+use super::schedule::Schedule;
+use super::transactions::GROUP;
 use super::turn::Turn;
-use crate::protocol::ids::PhysicalOffset;
+use crate::protocol::ids::{PhysicalOffset, QueueId};
+use crate::protocol::topic_name::{TRANSACTION_HALF, WHEEL_TIMER};
+use crate::store::{Backlog, Priority};
 
-impl Core {
-    /// The oldest record that is needed for something that is still to happen. Who names one copies it forward when
-    /// [`crate::store::View::expiring`] has passed it, and names a later one once the copy is durable.
-    pub(super) fn needed_from(&self) -> Option<PhysicalOffset> {
-        let needs: &[Option<PhysicalOffset>] =
-            &[super::pop::needed_from(self), super::requests::transaction::needed_from(self)];
-        needs.iter().flatten().min().copied()
+/// Where the open transactions and the waiting messages of delay levels begin. These offsets are known in every role,
+/// and move on once the copies that [`crate::store::View::expiring`] asks for are safe.
+pub(super) fn backlog(consumption: &Consumption, schedule: &Schedule, turn: &Turn) -> Backlog {
+    Backlog {
+        half_message: Some(consumption.offsets.get(TRANSACTION_HALF, GROUP, QueueId(0)).unwrap_or_default()),
+        // They are copied forward as timers.
+        delay_levels: schedule.delays.undelivered().filter(|_| turn.config.timers.enabled).collect(),
     }
 }
 
@@ -27,13 +31,19 @@ impl Leadership {
 }
 
 impl AfterAppend {
-    /// Whether the append frees an old file, so that it is taken also while the disk is too full for sends.
-    pub(super) fn copies_forward(&self) -> bool {
+    /// How full the disk may be for the append.
+    pub(super) fn priority(&self) -> Priority {
         match self {
-            AfterAppend::Timer { .. } | AfterAppend::Tombstone { .. } | AfterAppend::LiteJournal => true,
-            AfterAppend::Pop(written) => written.is_essential(),
-            AfterAppend::Transaction(written) => written.copies_forward(),
-            _ => false,
+            // `Core::timers_due` has checked the space for the whole batch.
+            AfterAppend::Timer { .. } => Priority::Essential,
+            AfterAppend::Tombstone { .. } | AfterAppend::LiteJournal => Priority::Essential,
+            AfterAppend::Pop(written) if written.is_essential() => Priority::Essential,
+            AfterAppend::Transaction(written) if written.copies_forward() => Priority::Essential,
+            AfterAppend::Delayed { topic, .. } if **topic == *WHEEL_TIMER => Priority::Essential,
+            AfterAppend::Transaction(_) | AfterAppend::Delayed { .. } | AfterAppend::Recall { .. } => Priority::Pending,
+            // A leader has to stay able to commit while it finishes pending work.
+            AfterAppend::Marker { .. } | AfterAppend::Offsets { .. } => Priority::Pending,
+            _ => Priority::Send,
         }
     }
 }

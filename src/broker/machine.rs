@@ -19,16 +19,16 @@ use crate::raft;
 use crate::remoting::Unbuilt;
 use crate::replication::Incoming;
 use crate::replication::sender::LogState;
-use crate::store::{self, Append, Entry, Job, JobDone, Store};
+use crate::store::{self, Append, Entry, Job, JobDone, Priority, Store};
 
 use super::action::{Action, AfterAppend, Cleaning, ConfigFile, RequestId};
 use super::copying::{Refused, copy};
 use super::core::Core;
 use super::event::Event;
-use super::pop::admin_answers;
+use super::keeping::backlog;
+use super::pop::{self, admin_answers};
 use super::requests::plain::{Accepted, PlainSend};
 use super::timing::timer_delivery;
-use super::turn::Turn;
 
 /// What must be on disk before a table is.
 pub type Before = Box<dyn FnOnce(&dyn Disk) -> Result<(), store::Error> + Send>;
@@ -159,8 +159,11 @@ impl Appending {
         }
     }
 
-    fn copies_forward(&self) -> bool {
-        matches!(self, Appending::Messages(_, then) if then.copies_forward())
+    fn priority(&self) -> Priority {
+        match self {
+            Appending::Messages(_, then) => then.priority(),
+            Appending::Plain(_) => Priority::Send,
+        }
     }
 }
 
@@ -236,7 +239,7 @@ impl Machine {
             Input::JobLost => self.failed = Some("a job of the store panicked, see the log".to_owned()),
             Input::Job(done) => {
                 if done.is_survey() {
-                    self.store.need_from(self.core.needed_from());
+                    self.store.need_from(pop::needed_from(&self.core));
                 }
                 for event in self.store.complete(done, now.wall) {
                     self.store_event(now, event, actions);
@@ -287,6 +290,9 @@ impl Machine {
         admin_answers::release(&mut self.core, actions);
         self.carry_out(now, actions, host);
         self.tell_wheel();
+        if self.store.is_survey_due(now.steady) {
+            self.store.set_backlog(backlog(&self.core.consumption, &self.core.schedule, &self.core.turn));
+        }
         self.store.jobs(now).into_iter().for_each(|job| host.run(job));
     }
 
@@ -331,7 +337,11 @@ impl Machine {
             busy_after: core.turn.config.requests.page_cache_busy,
             send_wait: core.turn.config.requests.send_wait,
         };
-        let (results, took) = host.write(writing, || write(store, &core.turn, batch, now));
+        let store_host = core.turn.store_host();
+        let (results, took) = host.write(writing, || {
+            let entry = |index: usize| batch[index].entry(store_host);
+            store.append_entries(batch.len(), &entry, &|index| batch[index].priority(), now.wall)
+        });
         assert_eq!(results.len(), batch.len(), "one result for each append");
         for (appending, result) in batch.drain(..).zip(results) {
             match appending {
@@ -417,28 +427,4 @@ impl Machine {
             action => host.act(&self.core, action),
         }
     }
-}
-
-/// Appends a batch. A disk that is too full takes only what frees an old file or lets consumers go on.
-fn write(
-    store: &mut Store,
-    turn: &Turn,
-    batch: &[Appending],
-    now: Now,
-) -> Vec<Result<store::Appended, store::AppendError>> {
-    let store_host = turn.store_host();
-    let append = |store: &mut Store, part: &[Appending]| {
-        store.append_entries(part.len(), &|index| part[index].entry(store_host), now.wall)
-    };
-    if turn.view.has_room() {
-        return append(store, batch);
-    }
-    let mut results = Vec::with_capacity(batch.len());
-    for alike in batch.chunk_by(|one, next| one.copies_forward() == next.copies_forward()) {
-        results.extend(match alike[0].copies_forward() {
-            true => store.even_when_full(|store| append(store, alike)),
-            false => append(store, alike),
-        });
-    }
-    results
 }

@@ -41,9 +41,11 @@ impl Core {
         }
         let messages: Vec<_> =
             due.timers.iter().map(|timer| timer_message(&self.catalogue, &self.turn, timer)).collect();
-        // A disk that is too full takes them only when that frees a file.
-        let has_room =
-            due.delivery == Delivery::Escape || self.turn.view.has_room() || self.turn.view.expiring().is_some();
+        // The space is checked here for the whole batch, since its progress must not be stored without its messages.
+        let frees_file = self.turn.view.expiring().is_some() && due.timers.iter().all(|timer| timer.waits_on);
+        let before_last: usize = due.timers.iter().rev().skip(1).map(|timer| timer.record.len()).sum();
+        let fits = (before_last as u64) < self.turn.view.room_for_pending();
+        let has_room = due.delivery == Delivery::Escape || fits || frees_file;
         if !has_room || messages.iter().any(|message| matches!(message, Err(Undelivered::NotYet))) {
             return self.schedule.timers.pause(self.turn.time.steady);
         }

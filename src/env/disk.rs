@@ -51,6 +51,15 @@ impl DiskSpace {
     }
 }
 
+/// Inodes of the file system that holds a path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Inodes {
+    /// Used and free ones.
+    pub total: u64,
+    /// Those that a process without privileges may still use.
+    pub available: u64,
+}
+
 /// Whether a call failed for lack of blocks, inodes or quota.
 #[must_use]
 pub fn is_disk_full(error: &io::Error) -> bool {
@@ -120,6 +129,11 @@ pub trait Disk: Send + Sync {
 
     /// Space of the file system that holds the path.
     fn space(&self, path: &Path) -> io::Result<DiskSpace>;
+
+    /// Inodes of the file system that holds the path; none if it has no fixed number of them, like Btrfs.
+    fn inodes(&self, _path: &Path) -> io::Result<Option<Inodes>> {
+        Ok(None)
+    }
 
     /// The device that holds the path.
     fn device(&self, path: &Path) -> io::Result<DeviceId>;

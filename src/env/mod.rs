@@ -33,7 +33,7 @@ pub use acceptor::{Acceptor, Arrival, Missed, Place, Places, WhenFull, listen};
 pub use calendar::{local_day, local_hour, local_timestamp};
 pub(crate) use clock::sleep_if;
 pub use clock::{Clock, SystemClock};
-pub use disk::{DeviceId, Disk, DiskSpace, Entry, File, LockGuard, OpenMode, Volume, is_disk_full};
+pub use disk::{DeviceId, Disk, DiskSpace, Entry, File, Inodes, LockGuard, OpenMode, Volume, is_disk_full};
 pub use entropy::{Entropy, SystemEntropy};
 pub use output::Output;
 pub use pool::{Device, Full, IoPool, Job, Refused, Share};

@@ -12,7 +12,7 @@ use std::time::UNIX_EPOCH;
 
 use rustix::fs::{Advice, FallocateFlags, FlockOperation};
 
-use super::disk::{DeviceId, Disk, DiskSpace, Entry, File, LockGuard, OpenMode, Volume};
+use super::disk::{DeviceId, Disk, DiskSpace, Entry, File, Inodes, LockGuard, OpenMode, Volume};
 
 /// In the root of an ext file system, which may be any folder of a store. It is no topic, and only root may read or move it.
 const LOST_FOUND: &str = "lost+found";
@@ -175,6 +175,13 @@ impl Disk for SystemDisk {
         let stat = rustix::fs::statvfs(path)?;
         let (used, available) = (stat.f_blocks.saturating_sub(stat.f_bfree), stat.f_bavail);
         Ok(DiskSpace { total: (used + available) * stat.f_frsize, available: available * stat.f_frsize })
+    }
+
+    fn inodes(&self, path: &Path) -> io::Result<Option<Inodes>> {
+        let stat = rustix::fs::statvfs(path)?;
+        // File systems without a limit report a total of 0, or more free inodes than they have.
+        let is_counted = stat.f_files > 0 && stat.f_favail <= stat.f_files;
+        Ok(is_counted.then_some(Inodes { total: stat.f_files, available: stat.f_favail }))
     }
 
     fn device(&self, path: &Path) -> io::Result<DeviceId> {

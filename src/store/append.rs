@@ -14,6 +14,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
+use super::admission::Admission;
 use super::consume_queue::Queue;
 use super::dispatch::Digest;
 use super::error::{AppendError, Error};
@@ -23,6 +24,7 @@ use super::message::{Append, Appended, Entry, NewMessage};
 use super::prepared::Prepared;
 use super::raw::Piece;
 use super::shared::Shared;
+use super::space::Priority;
 use crate::env::File;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueOffset};
 use crate::protocol::properties;
@@ -152,21 +154,28 @@ impl Writer {
         self.prepared = self.prepared.max(Some(base));
     }
 
-    /// Stores a batch of `count` entries.
-    pub(super) fn append<'a>(&mut self, count: usize, entry: &dyn Fn(usize) -> Entry<'a>, now: Millis) -> Outcome {
+    /// Stores those of `count` entries that the disk has room for.
+    pub(super) fn append<'a>(
+        &mut self,
+        count: usize,
+        entry: &dyn Fn(usize) -> Entry<'a>,
+        (admission, priority): (&Admission, &dyn Fn(usize) -> Priority),
+        now: Millis,
+    ) -> Outcome {
         let results = Vec::with_capacity(count);
         let mut outcome = Outcome { results, chunks: SmallVec::new(), failure: None, lacking: None };
         outcome.failure = self.erase_leftover().err();
         let mut draft = self.make_room((0..count).map(entry));
         let body_max = self.shared.settings().max_message_bytes;
-        for entry in (0..count).map(entry) {
+        for (index, entry) in (0..count).map(entry).enumerate() {
             let (numbered, body_max) = match entry {
                 Entry::Messages(append) => (lite::numbered(&self.shared, append), body_max),
                 Entry::Copies(append) => (lite::numbered(&self.shared, append), usize::MAX),
                 Entry::Prepared { .. } => (None, body_max),
             };
             let entry = numbered.as_ref().map_or(entry, Entry::Messages);
-            let size = match self.check(&entry, body_max) {
+            let admitted = admission.check(&self.shared, &entry, self.position(), || priority(index));
+            let size = match admitted.and_then(|()| self.check(&entry, body_max)) {
                 Ok(size) => size,
                 Err(error) => {
                     outcome.results.push(Err(error));

@@ -228,6 +228,11 @@ impl Queues {
         dirty.iter().map(|queue| queue.tail_len()).sum()
     }
 
+    /// How many queues were loaded or created since the store was opened.
+    pub(super) fn created(&self) -> u64 {
+        self.serial.load(Ordering::Relaxed)
+    }
+
     /// How many topics were removed since the store was opened.
     pub(super) fn removals(&self) -> u64 {
         self.removals.load(Ordering::Relaxed)

@@ -16,8 +16,8 @@ use super::index;
 use super::log::Patience;
 use super::numbers::{self, Numbered};
 use super::reserve;
-use super::retention::{self, Disks, SegmentAge};
 use super::shared::Shared;
+use super::survey::{Survey, SurveyStart, survey};
 use super::timers::{Step, Stepped};
 use crate::env::{DeviceId, Disk, File, LockGuard};
 use crate::protocol::ids::{Millis, PhysicalOffset};
@@ -66,7 +66,7 @@ pub(super) enum Work {
     /// Read the log again for dispatch: memory had no room to keep it.
     ReadBack { from: PhysicalOffset, to: PhysicalOffset, len: usize },
     /// Look at ages of files and space of the disk.
-    Survey,
+    Survey(SurveyStart),
     /// Delete the oldest log files, and what points into them.
     Delete { segments: Vec<i64>, first: PhysicalOffset },
     /// Delete what points into log files that are gone.
@@ -144,11 +144,6 @@ pub(super) struct TailsWritten {
     pub(super) failure: Option<Error>,
 }
 
-pub(super) struct Survey {
-    pub(super) segments: Vec<SegmentAge>,
-    pub(super) disks: Disks,
-}
-
 impl Job {
     /// The device whose sync this job is. One sync of it stands for such jobs of several brokers: [`Job::synced`].
     #[must_use]
@@ -165,7 +160,7 @@ impl Job {
             Work::TakeMemory { .. } => "take memory for log",
             Work::WriteTails(_) => "write queues",
             Work::ReadBack { .. } => "read log",
-            Work::Survey => "survey disk",
+            Work::Survey(_) => "survey disk",
             Work::Delete { .. } => "delete files",
             Work::CleanQueues { .. } => "clean queues",
             Work::DeleteTopics { .. } => "delete topics",
@@ -200,9 +195,9 @@ impl Job {
             }
             Work::WriteTails(tails) => Done::WriteTails(tails.run(shared, disk)),
             Work::ReadBack { from, to, len } => Done::ReadBack(read_back(shared, from, to, len)),
-            Work::Survey => {
+            Work::Survey(start) => {
                 shared.queues.told.save_expired(disk, &shared.queues, None);
-                Done::Survey(survey(shared, disk))
+                Done::Survey(survey(shared, disk, start))
             }
             Work::Delete { segments, first } => {
                 let mut deleted = 0;
@@ -343,19 +338,6 @@ fn read_back(shared: &Shared, from: PhysicalOffset, to: PhysicalOffset, len: usi
         Err(ReadError::Failed(error)) => Err(error),
         Err(ReadError::WouldBlock) => Ok(None),
     }
-}
-
-fn survey(shared: &Shared, disk: &dyn Disk) -> Result<Survey, Error> {
-    let (dir, queues) = (&shared.options.store.commit_log, &shared.options.store.consume_queue());
-    let space = |dir: &PathBuf| disk.space(dir).map_err(Error::io("measure", dir));
-    let device = |dir: &PathBuf| disk.device(dir).map_err(Error::io("look at", dir));
-    let entries = disk.list(dir).map_err(Error::io("list", dir))?;
-    let is_apart = device(dir)? != device(queues)?;
-    let disks = Disks { log: space(dir)?, queues: is_apart.then(|| space(queues)).transpose()? };
-    if let Err(error) = reserve::keep(disk, &shared.options.store.reserve(), disks.queues.unwrap_or(disks.log)) {
-        tracing::warn!(%error, "no space is kept for a start on a full disk");
-    }
-    Ok(Survey { segments: retention::ages(&entries), disks })
 }
 
 /// Deletes log files oldest first, then what points into them. Queues that lose their last message have their ends saved before.

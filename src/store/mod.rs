@@ -30,6 +30,7 @@
 //!
 //! Must not know: who waits for a flush, topics' settings, consumers, the network.
 
+mod admission;
 mod ahead;
 mod append;
 mod aside;
@@ -71,8 +72,10 @@ mod retention;
 mod role;
 mod run;
 mod shared;
+mod space;
 #[expect(clippy::module_inception, reason = "the folder's main type has its own file")]
 mod store;
+mod survey;
 mod tail;
 mod time_search;
 pub mod timers;
@@ -95,5 +98,7 @@ pub use prepared::Prepared;
 pub use read::{Batch, GetStatus, Read, ReadRequest};
 pub use recovery::{Phase, Progress, check_log};
 pub use run::{Run, RunEntry, RunLimit};
+pub use space::Priority;
 pub use store::{Event, Store};
+pub use survey::Backlog;
 pub use view::{KeyQuery, KeyRecords, Usage, View};

@@ -268,7 +268,11 @@ impl Store {
     fn raw_refusal(&self) -> Option<AppendError> {
         match self.role {
             Role::Following { promotion: Promotion::Unwanted, .. } if self.is_cutting() => Some(AppendError::Changing),
-            Role::Following { promotion: Promotion::Unwanted, .. } => self.refusal(),
+            Role::Following { promotion: Promotion::Unwanted, .. } => self.refusal().or_else(|| {
+                // The leader's bytes bring the copies and deliveries that retention waits for.
+                let is_admitted = self.written() < self.admission.bytes.pending_until;
+                self.admission.disk_full.clone().filter(|_| !is_admitted).map(AppendError::DiskFull)
+            }),
             Role::Following { .. } | Role::Leading { .. } => Some(AppendError::NotFollowing),
         }
     }

@@ -2,6 +2,7 @@
 
 use chrono::{Local, TimeZone, Timelike};
 
+use super::admission::LOG_DISK;
 use super::layout;
 use crate::config::Retention;
 use crate::env::{DiskSpace, Entry};
@@ -109,6 +110,13 @@ pub(super) struct Decision {
     pub(super) is_forced: bool,
 }
 
+impl Decision {
+    /// Whether it is the separate disk of the consume queues that refuses writes.
+    pub(super) fn are_queues_full(&self) -> bool {
+        self.full.is_some_and(|disk| disk != LOG_DISK)
+    }
+}
+
 /// Decides by the ages of the files, the hour of the local day and the used shares of the disks. `by_hand` stands for the hour when an
 /// operator asks (code 329).
 ///
@@ -129,7 +137,7 @@ pub(super) fn decide(
     let by_time = by_hand || hour_of(now).is_some_and(|hour| options.delete_when.contains(&hour));
     let by_space = is_above(log, options.disk_max_used_percent) || queues_above(options.disk_max_used_percent);
     let full = match options.disk_warning_percent {
-        limit if is_above(log, limit) => Some("disk of the commit log"),
+        limit if is_above(log, limit) => Some(LOG_DISK),
         limit if queues_above(limit) => Some("disk of the consume queues and the index"),
         _ => None,
     };

@@ -49,6 +49,9 @@ pub(super) struct Shared {
     disks: Mutex<Disks>,
     /// The last write of the log found no space, or the disk is too full for more.
     pub(super) is_full: AtomicBool,
+    /// Copies of the owner's [`super::space::ByteLimits`].
+    pub(super) sends_until: AtomicI64,
+    pub(super) pending_until: AtomicI64,
     /// Retention waits for copies of what is needed below; 0 when it does not.
     pub(super) expiring: AtomicI64,
 }
@@ -87,6 +90,8 @@ impl Shared {
             newest_time: AtomicI64::new(0),
             disks: Mutex::new(Disks { log: DiskSpace { total: 0, available: 0 }, queues: None }),
             is_full: AtomicBool::new(false),
+            sends_until: AtomicI64::new(i64::MAX),
+            pending_until: AtomicI64::new(0),
             expiring: AtomicI64::new(0),
             options,
         })

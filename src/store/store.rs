@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
+use super::admission::Admission;
 use super::ahead::Ahead;
 use super::append::Writer;
 use super::cut::Cut;
@@ -17,12 +18,13 @@ use super::message::{Append, Appended, Entry};
 use super::recovery::Outcome;
 use super::role::Role;
 use super::shared::Shared;
+use super::space::Priority;
 use super::timers::{self, Due};
 use super::upkeep::{TAIL_UNITS_MAX, Upkeep};
 use super::view::View;
 use crate::config::StoreOptions;
 use crate::env::{DeviceId, Disk, LockGuard};
-use crate::protocol::ids::{Millis, Moment, Now, PhysicalOffset, millis};
+use crate::protocol::ids::{Millis, Moment, Now, PhysicalOffset};
 
 /// Something the broker must know.
 #[derive(Debug)]
@@ -73,7 +75,7 @@ pub struct Store {
     poisoned: Option<String>,
     /// It was opened with less than its group had committed.
     lacks_committed: bool,
-    disk_full: Option<String>,
+    pub(super) admission: Admission,
     /// Nothing may be appended, because the epoch that it would belong to is not on disk.
     awaits_epoch: bool,
     ahead: Ahead,
@@ -117,7 +119,7 @@ impl Store {
             shared,
             poisoned: None,
             lacks_committed: committed.is_some_and(|committed| committed > end),
-            disk_full: None,
+            admission: Admission::default(),
             awaits_epoch: false,
             stopping: false,
             lock: Some(lock),
@@ -173,14 +175,15 @@ impl Store {
     /// One result per [`Append`], in order. With SYNC_FLUSH a producer is answered when [`Event::Flushed`] has reached
     /// [`Appended::end`].
     pub fn append(&mut self, batch: &[Append], now: Millis) -> Vec<Result<Appended, AppendError>> {
-        self.append_entries(batch.len(), &|index| Entry::Messages(&batch[index]), now)
+        self.append_entries(batch.len(), &|index| Entry::Messages(&batch[index]), &|_| Priority::Send, now)
     }
 
-    /// The same for `count` entries in either form.
+    /// The same for `count` entries in either form, each with its priority.
     pub fn append_entries<'a>(
         &mut self,
         count: usize,
         entry: &dyn Fn(usize) -> Entry<'a>,
+        priority: &dyn Fn(usize) -> Priority,
         now: Millis,
     ) -> Vec<Result<Appended, AppendError>> {
         if self.awaits_epoch {
@@ -193,27 +196,23 @@ impl Store {
         if let Some(refusal) = self.refusal().or(following) {
             return vec![Err(refusal); count];
         }
-        let outcome = self.writer.append(count, entry, now);
+        let outcome = self.writer.append(count, entry, (&self.admission, priority), now);
+        let has_written = !outcome.chunks.is_empty();
         for chunk in outcome.chunks {
             self.follow.keep(chunk);
         }
         self.flush.appended(self.writer.end());
         self.flush.doubt(outcome.lacking);
-        self.note_newest(now);
         match outcome.failure {
             Some(failure) => drop(self.write_failed(&failure)),
-            None => self.found_room(),
+            None if has_written => self.found_room(),
+            None => {}
+        }
+        if has_written {
+            self.note_newest(now);
+            self.check_limits();
         }
         outcome.results
-    }
-
-    /// Lets `append` write also above `diskSpaceWarningLevelRatio`: for what lets an old file go.
-    pub fn even_when_full<T>(&mut self, append: impl FnOnce(&mut Store) -> T) -> T {
-        let full = self.disk_full.take();
-        let results = append(self);
-        self.shared.is_full.fetch_or(full.is_some(), Ordering::Relaxed);
-        self.disk_full = full;
-        results
     }
 
     pub(super) fn note_newest(&self, now: Millis) {
@@ -233,17 +232,14 @@ impl Store {
 
     /// A write of the log succeeded.
     pub(super) fn found_room(&self) {
-        self.shared.is_full.store(self.disk_full.is_some(), Ordering::Relaxed);
+        self.shared.is_full.store(self.admission.disk_full.is_some(), Ordering::Relaxed);
     }
 
     pub(super) fn refusal(&self) -> Option<AppendError> {
         if let Some(reason) = &self.poisoned {
             return Some(AppendError::Poisoned(reason.clone()));
         }
-        if self.stopping {
-            return Some(AppendError::NotWritable);
-        }
-        self.disk_full.clone().map(AppendError::DiskFull)
+        self.stopping.then_some(AppendError::NotWritable)
     }
 
     fn poison(&mut self, reason: &str) {
@@ -335,12 +331,9 @@ impl Store {
             let to = self.flush.confirmed();
             jobs.push(self.job(Work::ReadBack { from, to, len }));
         }
-        if !self.stopping && self.survey_deadline().is_some_and(|at| steady >= at) {
-            self.upkeep.surveying = true;
-            self.upkeep.last_survey = Some(steady);
-            let reserved = self.shared.settings().retention.file_reserved;
-            self.upkeep.steps.see(now, millis(reserved));
-            jobs.push(self.job(Work::Survey));
+        if self.is_survey_due(steady) {
+            let start = self.begin_survey(now);
+            jobs.push(self.job(Work::Survey(start)));
         }
         if !self.stopping
             && let Some(step) = self.wheel_work(now)
@@ -423,7 +416,7 @@ impl Store {
                 }
             }
             Done::Delete { deleted, result } => {
-                self.upkeep.running = false;
+                (self.upkeep.running, self.upkeep.is_deleting) = (false, false);
                 self.forget_deleted_files();
                 events.push(Event::Deleted { segments: deleted, first: self.shared.log.first() });
                 if let Err(error) = result {
@@ -467,7 +460,7 @@ impl Store {
     }
 
     pub(super) fn set_disk_full(&mut self, reason: Option<String>, events: &mut Vec<Event>) {
-        if self.disk_full.is_some() != reason.is_some() {
+        if self.admission.disk_full.is_some() != reason.is_some() {
             events.push(Event::DiskFull(reason.is_some()));
             match &reason {
                 Some(reason) => tracing::warn!(reason, "disk full: writes are refused"),
@@ -475,7 +468,7 @@ impl Store {
             }
         }
         self.shared.is_full.store(reason.is_some(), Ordering::Relaxed);
-        self.disk_full = reason;
+        self.admission.disk_full = reason;
     }
 
     /// Takes over the options that may change while the store is open: limits, intervals and retention. Paths and file

@@ -10,18 +10,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use super::admission::{LOG_DISK, above_level};
 use super::checkpoint::{Checkpoint, Ours};
 use super::consume_queue::{Queue, TailsDue};
 use super::consume_queues::QueueFile;
 use super::cut::CutDone;
 use super::error::Error;
 use super::index;
-use super::job::{Settle, Survey, TailsWritten, Work, WriteTails};
+use super::job::{Settle, TailsWritten, Work, WriteTails};
 use super::needed::{Needed, Pressure};
 use super::open_files::FileId;
 use super::retention;
 use super::shared::{Shared, index_file_name};
+use super::space::{LogDisk, PendingWork};
 use super::store::{Event, Store};
+use super::survey::{Backlog, Survey, SurveyStart};
 use crate::protocol::ids::{Millis, Moment, Now, PhysicalOffset, millis};
 
 /// Units in memory before dispatch waits for them to be written: 24 bytes each. From half of that on all tails are written,
@@ -40,14 +43,18 @@ const SETTLE_BYTES_PER_QUEUE: i64 = 64 << 10;
 const SETTLE_BYTES_MAX: i64 = 4 << 30;
 /// Looks at the disk that need no hour of `deleteWhen` after an operator has asked (Java: `MAX_MANUAL_DELETE_FILE_TIMES`).
 const SURVEYS_BY_HAND: u32 = 20;
-/// So often the disk is looked at while a file waits for copies of what is needed of it.
-const EXPIRING_INTERVAL_MILLIS: i64 = 1_000;
+/// So often the disk is surveyed while it is full, or while a file waits for its pending work to be copied forward.
+const URGENT_INTERVAL_MILLIS: i64 = 1_000;
+/// After all files were copied forward once, copying rests for this many survey intervals.
+const REST_SURVEYS: i64 = 60;
 
 /// What is in memory, written but not durable, or to be deleted.
 pub(super) struct Upkeep {
     /// A job that writes or deletes queue and index files runs.
     pub(super) running: bool,
     pub(super) surveying: bool,
+    /// Log files are chosen for deletion and not gone yet. A survey would count their space as used and delete more.
+    pub(super) is_deleting: bool,
     /// Units in memory.
     pub(super) tail_units: usize,
     last_tails: Moment,
@@ -56,6 +63,14 @@ pub(super) struct Upkeep {
     pub(super) last_survey: Option<Moment>,
     pub(super) steps: retention::Steps,
     needed: Needed,
+    /// The oldest record that the owner or the timer wheel needs, beside those of `backlog`.
+    needed_from: Option<PhysicalOffset>,
+    backlog: Backlog,
+    /// How many of the queues created so far have their files, and how many will when the running settle is done.
+    queues_on_disk: u64,
+    queues_settling: u64,
+    /// The log has said that the disk is too small for its files.
+    has_warned_of_size: bool,
     /// Surveys left in which expired files go at any hour.
     surveys_by_hand: u32,
     /// An operator wants the queues freed of what points to deleted log files.
@@ -63,8 +78,8 @@ pub(super) struct Upkeep {
     /// The checkpoint that is on disk.
     checkpoint: Checkpoint,
     pub(super) settle_wanted: bool,
-    /// Retention waits for the queues to be settled.
-    cleaning_waits: bool,
+    /// The disk is surveyed as soon as the queues are settled.
+    survey_waits: bool,
     /// They could not be settled, for want of space.
     is_crammed: bool,
     /// The queues are settled once the log is durable up to here.
@@ -112,6 +127,7 @@ impl Upkeep {
         let mut upkeep = Upkeep {
             running: false,
             surveying: false,
+            is_deleting: false,
             tail_units,
             last_tails: now,
             last_index: now,
@@ -119,13 +135,18 @@ impl Upkeep {
             last_survey: None,
             steps: retention::Steps::default(),
             needed: Needed::default(),
+            needed_from: None,
+            backlog: Backlog::default(),
+            queues_on_disk: shared.queues.created().saturating_sub(shared.queues.dirty_max().unsigned_abs()),
+            queues_settling: 0,
+            has_warned_of_size: false,
             surveys_by_hand: 0,
             queues_to_clean: false,
             checkpoint,
             // What recovery read again should not be read a second time; queues that somebody deleted are read again although the
             // checkpoint says that they are durable.
             settle_wanted: checkpoint.queues_position < end || rebuilt,
-            cleaning_waits: false,
+            survey_waits: false,
             is_crammed: false,
             settle_at: None,
             unsynced_files: BTreeMap::new(),
@@ -141,6 +162,11 @@ impl Upkeep {
         };
         upkeep.note_unsynced(unsynced_files.into_iter());
         upkeep
+    }
+
+    /// Has the queues settled, and the disk surveyed afterwards.
+    pub(super) fn settle_and_survey(&mut self) {
+        (self.settle_wanted, self.survey_waits) = (true, true);
     }
 
     fn shortening(&mut self) -> Vec<Arc<Queue>> {
@@ -188,7 +214,27 @@ impl Store {
 
     /// The oldest record that the owner still needs: retention waits until it is copied forward ([`super::View::expiring`]).
     pub fn need_from(&mut self, position: Option<PhysicalOffset>) {
-        self.upkeep.needed.set(position.into_iter().chain(self.timers_need()).min());
+        self.upkeep.needed_from = position.into_iter().chain(self.timers_need()).min();
+    }
+
+    /// Whether the next [`Store::jobs`] begins a survey, which wants [`Store::set_backlog`] first.
+    #[must_use]
+    pub fn is_survey_due(&self, now: Moment) -> bool {
+        !self.stopping && self.survey_deadline().is_some_and(|at| now >= at)
+    }
+
+    /// Retention waits for this pending work as for [`Store::need_from`].
+    pub fn set_backlog(&mut self, backlog: Backlog) {
+        self.upkeep.backlog = backlog;
+    }
+
+    pub(super) fn begin_survey(&mut self, now: Now) -> SurveyStart {
+        (self.upkeep.surveying, self.upkeep.last_survey) = (true, Some(now.steady));
+        // Should the survey fail, the next one waits for its interval.
+        self.admission.bytes.survey_at = PhysicalOffset(i64::MAX);
+        self.upkeep.steps.see(now, millis(self.shared.settings().retention.file_reserved));
+        let (queues_on_disk, backlog) = (self.upkeep.queues_on_disk, self.upkeep.backlog.clone());
+        SurveyStart { at: now.steady, written: self.written(), queues_on_disk, backlog }
     }
 
     /// Deletes the queue and index files all of whose entries point to deleted log files (code 306); retention does so only
@@ -293,6 +339,7 @@ impl Store {
         let settle = settle.then(|| {
             self.upkeep.last_settle = now.steady;
             self.upkeep.settle_wanted = false;
+            self.upkeep.queues_settling = self.shared.queues.created();
             let planned = self.upkeep.settle_at.take();
             Settle {
                 // Copies: should the job fail, all of them are still to be synced.
@@ -334,11 +381,15 @@ impl Store {
     }
 
     pub(super) fn survey_deadline(&self) -> Option<Moment> {
-        if self.upkeep.surveying || !self.upkeep.segments_to_delete.is_empty() {
+        if self.upkeep.surveying || self.upkeep.is_deleting {
             return None;
         }
+        if self.written() >= self.admission.bytes.survey_at {
+            return Some(Moment(0));
+        }
         let interval = millis(self.shared.settings().retention.clean_interval);
-        let interval = self.shared.expiring().map_or(interval, |_| interval.min(EXPIRING_INTERVAL_MILLIS));
+        let is_urgent = self.shared.expiring().is_some() || self.written() >= self.admission.bytes.sends_until;
+        let interval = if is_urgent { interval.min(URGENT_INTERVAL_MILLIS) } else { interval };
         Some(self.upkeep.last_survey.map_or(Moment(0), |last| last.plus(interval)))
     }
 
@@ -352,7 +403,8 @@ impl Store {
         }
         if let Some(checkpoint) = written.settled {
             self.upkeep.is_crammed = false;
-            if std::mem::take(&mut self.upkeep.cleaning_waits) {
+            self.upkeep.queues_on_disk = self.upkeep.queues_settling;
+            if std::mem::take(&mut self.upkeep.survey_waits) {
                 self.upkeep.last_survey = None;
             }
             self.upkeep.checkpoint = checkpoint;
@@ -385,30 +437,68 @@ impl Store {
         let segments: Vec<_> = survey.segments.iter().copied().filter(|segment| segment.base >= first.0).collect();
         let now = (self.upkeep.steps.known(now), &self.upkeep.steps);
         let mut decision = retention::decide(retention, &segments, written, survey.disks, now, by_hand);
-        let limit = retention.disk_warning_percent;
-        let reason = |disk| format!("more than {limit} % of the {disk} is used (diskSpaceWarningLevelRatio)");
-        self.upkeep.is_crammed &= decision.full.is_some();
-        self.set_disk_full(decision.full.map(reason), events);
-        if !self.spare_needed(&mut decision) {
+        let disk = self.log_disk(survey.disks.log, survey.start.written);
+        let blocked_until = self.spare_needed(survey, &disk, &mut decision);
+        let is_copying = self.is_worth_copying(blocked_until, &disk, survey.start.at);
+        // The headroom may not hold the copies of another file before the emptied ones are gone.
+        let has_room = !disk.is_exhausted() || decision.delete.is_empty();
+        let expiring = blocked_until.filter(|_| is_copying && has_room);
+        self.shared.expiring.store(expiring.unwrap_or_default().0, Ordering::Relaxed);
+        // Finished work makes its old records deletable, which forced cleaning turns into free space.
+        let frees_space = disk.is_leader && retention.clean_forcibly && !decision.are_queues_full();
+        self.limit_bytes(disk.limits(match blocked_until {
+            Some(_) if disk.is_leader && !is_copying => PendingWork::MustProceed,
+            None if !frees_space => PendingWork::Waits,
+            _ => PendingWork::Proceeds,
+        }));
+        self.limit_queues(survey.inodes, survey.start.queues_on_disk);
+        // The log may have grown during the survey.
+        let full = decision.full.or((self.written() >= self.admission.bytes.sends_until).then_some(LOG_DISK));
+        self.upkeep.is_crammed &= full.is_some();
+        self.set_disk_full(full.map(|disk| above_level(&self.shared, disk)), events);
+        if !is_copying {
             self.upkeep.surveys_by_hand = self.upkeep.surveys_by_hand.saturating_sub(1);
         }
         self.delete_segments(decision.delete);
     }
 
-    /// Whether the owner is asked to copy something forward.
-    fn spare_needed(&mut self, decision: &mut retention::Decision) -> bool {
-        let pressure = match (self.is_leading(), decision.full) {
-            (true, Some(_)) => Pressure::Full,
-            (false, full) if full.is_some() || decision.is_forced => Pressure::Helpless,
+    /// Takes the files with pending work out of the decision. Returns the end of the first of them.
+    fn spare_needed(
+        &mut self,
+        survey: &Survey,
+        disk: &LogDisk,
+        decision: &mut retention::Decision,
+    ) -> Option<PhysicalOffset> {
+        // Delay levels are shorter than retention, so only forced cleaning can reach their messages.
+        let delayed = survey.delayed.filter(|_| decision.is_forced);
+        let from = [self.upkeep.needed_from, survey.half_message, delayed].into_iter().flatten().min();
+        if from.is_some() && disk.is_too_small() && !std::mem::replace(&mut self.upkeep.has_warned_of_size, true) {
+            tracing::warn!(
+                disk_bytes = disk.space.total,
+                file_bytes = disk.file_bytes,
+                "the space above diskSpaceWarningLevelRatio holds fewer than two commit log files, so pending messages \
+                 may not be copied forward when the disk fills up; lower that ratio or use a larger disk"
+            );
+        }
+        let is_short = decision.full.is_some() || decision.is_forced;
+        let pressure = match disk.is_leader {
+            true if decision.full.is_some() => Pressure::Full,
+            false if is_short && (disk.is_exhausted() || decision.are_queues_full()) => Pressure::Exhausted,
+            false if is_short => Pressure::Following,
             _ => Pressure::None,
         };
-        let expiring = self.upkeep.needed.spare(&mut decision.delete, self.shared.log.segment_bytes(), pressure);
-        let expiring = expiring.filter(|_| self.is_leading());
-        let copies =
-            self.upkeep.needed.is_worth_copying(expiring, self.flush.written(), self.shared.log.segment_bytes());
-        let expiring = expiring.filter(|_| copies);
-        self.shared.expiring.store(expiring.unwrap_or_default().0, Ordering::Relaxed);
-        expiring.is_some()
+        self.upkeep.needed.set(from);
+        self.upkeep.needed.spare(&mut decision.delete, self.shared.log.segment_bytes(), pressure, survey.start.at)
+    }
+
+    /// Whether a leader's owner is to copy the pending work below `blocked_until` forward.
+    fn is_worth_copying(&mut self, blocked_until: Option<PhysicalOffset>, disk: &LogDisk, now: Moment) -> bool {
+        let interval = millis(self.shared.settings().retention.clean_interval);
+        // Without room for deliveries, only the next lap can free what the last ones have left behind.
+        let rest = REST_SURVEYS * if disk.is_exhausted() { interval.min(URGENT_INTERVAL_MILLIS) } else { interval };
+        let expiring = blocked_until.filter(|_| disk.is_leader);
+        let (end, file_bytes) = (self.written(), self.shared.log.segment_bytes());
+        self.upkeep.needed.is_worth_copying(expiring, end, file_bytes, (now, rest))
     }
 
     /// Deletes files of the log, as soon as nothing is lost with them.
@@ -417,15 +507,14 @@ impl Store {
         let count = wanted.len();
         let segments = retention::spare(wanted, settled, self.upkeep.is_crammed);
         if segments.len() < count {
-            self.upkeep.settle_wanted = true;
-            self.upkeep.cleaning_waits = true;
+            self.upkeep.settle_and_survey();
         }
         let Some(last) = segments.last() else { return };
         let first = PhysicalOffset(last + self.shared.log.segment_bytes());
         // Readers stop at the new beginning before the first file goes.
         self.shared.log.set_first(first);
         self.shared.files.close(|id| matches!(id, FileId::Segment(base) if base < first.0));
-        self.upkeep.segments_to_delete = segments;
+        (self.upkeep.segments_to_delete, self.upkeep.is_deleting) = (segments, true);
     }
 
     /// Queues of deleted topics are gone from the disk, or not: the checkpoint that is there now, either way.

@@ -18,7 +18,7 @@ use std::ops::{Bound, Range};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
-use mqcontainer::env::{DeviceId, Disk, DiskSpace, Entry, File, LockGuard, OpenMode, Volume};
+use mqcontainer::env::{DeviceId, Disk, DiskSpace, Entry, File, Inodes, LockGuard, OpenMode, Volume};
 use mqcontainer::protocol::record::RecordHead;
 
 const SECTOR: usize = 512;
@@ -88,6 +88,10 @@ struct State {
     now_millis: i64,
     capacity_sectors: usize,
     used_sectors: usize,
+    /// The size of a disk that reports its real usage.
+    size_sectors: Option<usize>,
+    /// How many files and directories it can hold. Without a limit it reports no inode count.
+    inodes_max: Option<usize>,
     /// Used space that is reported, 0 to 1; the real one when none.
     used_ratio: Option<f64>,
     /// A folder on a disk of its own, and the share of that which is used.
@@ -139,6 +143,8 @@ impl SimDisk {
             now_millis: 1_700_000_000_000,
             capacity_sectors: usize::MAX,
             used_sectors: 0,
+            size_sectors: None,
+            inodes_max: None,
             used_ratio: None,
             other: None,
             syncs_to_fail: 0,
@@ -214,6 +220,22 @@ impl SimDisk {
         let mut state = self.lock_state();
         let used = state.used_sectors;
         state.capacity_sectors = more_bytes.map_or(usize::MAX, |bytes| used + bytes / SECTOR);
+    }
+
+    /// Gives the disk a fixed size, and makes it report its real usage.
+    pub fn set_size(&self, bytes: usize) {
+        self.lock_state().size_sectors = Some(bytes / SECTOR);
+    }
+
+    /// The bytes that all files occupy.
+    pub fn used_bytes(&self) -> usize {
+        self.lock_state().named_sectors() * SECTOR
+    }
+
+    /// Leaves inodes for this many more files and directories.
+    pub fn limit_inodes(&self, more: Option<usize>) {
+        let mut state = self.lock_state();
+        state.inodes_max = more.map(|more| state.used_inodes() + more);
     }
 
     /// Reports this share as used.
@@ -380,6 +402,20 @@ impl State {
         Ok(())
     }
 
+    fn named_sectors(&self) -> usize {
+        self.names.values().map(|inode| self.inodes[inode].used.len()).sum()
+    }
+
+    fn used_inodes(&self) -> usize {
+        self.names.len() + self.dirs.len()
+    }
+
+    fn check_inodes(&mut self, wanted: usize) -> io::Result<()> {
+        let is_short = wanted > 0 && self.inodes_max.is_some_and(|max| self.used_inodes() + wanted > max);
+        self.errors += u64::from(is_short);
+        if is_short { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+    }
+
     fn create_unnamed(&mut self) -> u64 {
         let inode = self.next_inode;
         self.next_inode += 1;
@@ -403,6 +439,9 @@ impl State {
             allowed = usize::try_from(self.chance.below(bytes.len() as u64 + 1)).unwrap();
             outcome = Err(io::Error::from_raw_os_error(5));
             self.errors += 1;
+        }
+        if let Some(size) = self.size_sectors {
+            self.capacity_sectors = self.used_sectors + size.saturating_sub(self.named_sectors());
         }
         let (capacity, now) = (self.capacity_sectors, self.now_millis);
         let Some(inode) = self.inodes.get_mut(&inode) else { return Err(io::ErrorKind::NotFound.into()) };
@@ -466,6 +505,7 @@ impl Disk for SimDisk {
                     return Err(io::ErrorKind::NotFound.into());
                 }
                 state.change()?;
+                state.check_inodes(1)?;
                 state.create(path)
             }
         };
@@ -488,6 +528,7 @@ impl Disk for SimDisk {
     fn replace(&self, path: &Path, content: &[u8], keep_previous: Option<&Path>) -> io::Result<()> {
         let mut state = self.lock_state();
         state.change()?;
+        state.check_inodes(1)?;
         // Whole and durable before it has the name, as on a real disk.
         let inode = state.create_unnamed();
         state.write(inode, 0, content)?;
@@ -524,6 +565,8 @@ impl Disk for SimDisk {
     fn create_dir(&self, path: &Path) -> io::Result<()> {
         let mut state = self.lock_state();
         state.change()?;
+        let missing = path.ancestors().filter(|dir| !state.dirs.contains(*dir)).count();
+        state.check_inodes(missing)?;
         state.dirs.extend(path.ancestors().map(Path::to_owned));
         Ok(())
     }
@@ -596,10 +639,20 @@ impl Disk for SimDisk {
     #[expect(clippy::cast_precision_loss, clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a ratio")]
     fn space(&self, path: &Path) -> io::Result<DiskSpace> {
         let state = self.lock_state();
+        if let Some(size) = state.size_sectors {
+            let available = size.saturating_sub(state.named_sectors());
+            return Ok(DiskSpace { total: (size * SECTOR) as u64, available: (available * SECTOR) as u64 });
+        }
         let total = 1 << 40;
         let other = state.other.as_ref().filter(|(folder, _)| path.starts_with(folder)).map(|(_, used)| *used);
         let available = other.or(state.used_ratio).map_or(total, |ratio| (total as f64 * (1.0 - ratio)) as u64);
         Ok(DiskSpace { total, available })
+    }
+
+    fn inodes(&self, _path: &Path) -> io::Result<Option<Inodes>> {
+        let state = self.lock_state();
+        let available = |max: usize| max.saturating_sub(state.used_inodes()) as u64;
+        Ok(state.inodes_max.map(|max| Inodes { total: max as u64, available: available(max) }))
     }
 
     fn device(&self, path: &Path) -> io::Result<DeviceId> {

@@ -28,6 +28,7 @@ mod controlled;
 #[allow(dead_code, reason = "the store uses all of it")]
 mod disk;
 mod dledger;
+mod full_disk;
 mod invariants;
 mod lite;
 mod load;

@@ -61,6 +61,8 @@ pub fn offset_search(search: OffsetSearch) -> Arc<dyn Scan> {
 pub struct Wishes {
     view: View,
     pub replies: Vec<(RequestId, Command)>,
+    /// Requests to clients, such as transaction checks.
+    pub pushes: Vec<Command>,
     pub jobs: Vec<Job>,
     pub files: Vec<FileWrite>,
     pub calls: Vec<Call>,
@@ -80,6 +82,7 @@ impl Wishes {
         Wishes {
             view,
             replies: Vec::new(),
+            pushes: Vec::new(),
             jobs: Vec::new(),
             files: Vec::new(),
             calls: Vec::new(),
@@ -115,6 +118,7 @@ impl Host for Wishes {
         let file = |kind, content: String| FileWrite { kind, content: content.into_bytes(), before: None };
         match action {
             Action::Reply { to, response } => self.replies.push((to, response)),
+            Action::Push { command, .. } => self.pushes.push(command),
             Action::SaveEpochs { content } => self.files.push(file(Kind::Epochs, content)),
             Action::SaveSlaves { content } => self.files.push(file(Kind::Slaves, content)),
             Action::CallMember { address, command, timeout_millis, then } => {
@@ -128,7 +132,7 @@ impl Host for Wishes {
             Action::FindOffsets { search } => self.scans.push(offset_search(*search)),
             Action::Escape { message, then, .. } => self.escapes.push((message.body.to_vec(), then)),
             Action::Follow(upstream) => self.follows = Some(upstream),
-            // Nobody pulls here, and nobody looks at what NameServers and clients are told.
+            // Nobody pulls here, and nobody looks at what NameServers are told.
             _ => {}
         }
     }

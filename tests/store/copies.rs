@@ -343,3 +343,21 @@ fn a_cut_holds_from_its_event_on_also_below_the_checkpoint() {
         follower.check_keys();
     }
 }
+
+#[test]
+fn a_follower_keeps_pending_work_until_it_has_no_room_for_its_leaders_bytes() {
+    let (mut leader, mut follower) = (filled_leader(1), follower(37, FlushDiskType::Async));
+    follower.store().need_from(Some(PhysicalOffset(0)));
+    for (used, keeps) in [(0.5, true), (0.88, true), (0.96, true), (0.995, false)] {
+        for _ in 0..20 {
+            catch_up(&leader, &mut follower, 32 << 10);
+            leader.append_one("t", 0, 700).unwrap();
+        }
+        follower.disk.report_used(Some(used));
+        for _ in 0..3 {
+            follower.now += 10_000;
+            follower.settle();
+        }
+        assert_eq!(follower.view().log_range().0 == PhysicalOffset(0), keeps, "{used} of the disk is used");
+    }
+}

@@ -12,12 +12,12 @@ use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::headers::send::SendRequest;
 use crate::protocol::headers::transaction::{EndTransaction, ResumeCheck};
-use crate::protocol::ids::{PhysicalOffset, QueueId};
+use crate::protocol::ids::QueueId;
 use crate::protocol::properties::Directives;
 use crate::protocol::topic_name::{self, TRANSACTION_CHECK_MAX_TIME, TRANSACTION_HALF, TRANSACTION_OP_HALF};
 use crate::protocol::{message_id, sys_flag};
 use crate::quorum::Member;
-use crate::store::{Appended, Patience};
+use crate::store::Appended;
 
 use super::Outcome;
 
@@ -152,15 +152,5 @@ pub(in crate::broker) fn upkeep(core: &mut Core, actions: &mut Vec<Action>) {
             consumption.offsets.take_reset(topic, GROUP, QueueId(0));
             consumption.offsets.commit(turn.time.wall, topic, GROUP, QueueId(0), offset);
         }
-    }
-}
-
-/// The oldest half message that may be open, for retention. The offset says it in every role, and moves when copies are safe.
-pub(in crate::broker) fn needed_from(core: &Core) -> Option<PhysicalOffset> {
-    let (view, saved) = (&core.turn.view, core.consumption.offsets.get(TRANSACTION_HALF, GROUP, QueueId(0)));
-    let oldest = saved.unwrap_or_default().max(view.queue_range(TRANSACTION_HALF, QueueId(0)).min);
-    match view.queue_unit(TRANSACTION_HALF, QueueId(0), oldest, Patience::CachedOnly) {
-        Ok(unit) => unit.map(|unit| unit.physical),
-        Err(_) => Some(PhysicalOffset(0)),
     }
 }

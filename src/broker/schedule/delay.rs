@@ -157,6 +157,8 @@ pub struct Delays {
     configured: usize,
     version: DataVersion,
     changes: Changes,
+    /// What retention wanted at the last [`Delays::wake_for_retention`].
+    expiring: Option<PhysicalOffset>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -333,6 +335,18 @@ impl Delays {
     /// Up to where each level was delivered (`scheduleMessageOffset_N`): (level, delivered).
     pub fn progress(&self) -> impl Iterator<Item = (usize, QueueOffset)> {
         self.levels.iter().enumerate().map(|(index, level)| (index + 1, level.next))
+    }
+
+    /// For the queue of each level, the first message whose delivery is not safe yet.
+    pub fn undelivered(&self) -> impl Iterator<Item = (QueueId, QueueOffset)> {
+        self.levels.iter().enumerate().map(|(index, level)| (queue_of(index + 1), level.durable))
+    }
+
+    /// Has all waiting levels read again when retention wants another file, which may hold their messages.
+    pub fn wake_for_retention(&mut self, now: Now, expiring: Option<PhysicalOffset>) {
+        if std::mem::replace(&mut self.expiring, expiring) != expiring && expiring.is_some() {
+            self.levels.iter_mut().filter(|level| level.waits()).for_each(|level| level.due = now);
+        }
     }
 
     /// The levels that should read their queue now: (level, first offset).

@@ -1,5 +1,6 @@
 //! Every `transactionCheckInterval` each open half message is copied to the end of the log, and its producer group is asked (Java:
 //! `TransactionalMessageServiceImpl.check`). The copy carries the count of checks, and leaves nothing that is needed in old files.
+//! While the disk is too full for sends, producers are asked without a copy, and those checks are not counted.
 
 use std::collections::VecDeque;
 
@@ -13,6 +14,7 @@ use crate::broker::turn::Turn;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Moment, PhysicalOffset, QueueOffset};
 use crate::protocol::properties::key;
+use crate::protocol::record;
 use crate::store::{Appended, NewMessage};
 
 /// Half messages in one step of a round.
@@ -33,6 +35,9 @@ pub(super) struct Rounds {
     awaited: usize,
     /// Copies about which a producer is asked when they can be read.
     checks: VecDeque<(NewMessage, Appended)>,
+    /// Rounds that have asked without a copy. Such checks are not counted in the half messages.
+    uncounted: usize,
+    has_asked_in_place: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -70,6 +75,7 @@ impl Rounds {
 
     fn finish(&mut self, turn: &Turn) {
         if self.running.take().is_some_and(|round| !round.is_rescue) {
+            self.uncounted += usize::from(std::mem::take(&mut self.has_asked_in_place));
             self.next = turn.time.steady.plus(turn.config.transactions.check_interval_millis);
         }
     }
@@ -95,6 +101,10 @@ impl Transactions {
         });
         // All that a slave can tell its master is one offset, so it hands over one at a time, and passes none.
         let acts = self.duty == Duty::Acts;
+        if !acts && !round.is_rescue && turn.view.room_for_pending() == 0 {
+            // The producers' answers could not be stored.
+            return self.rounds.finish(turn);
+        }
         let is_due = |half: &&Half| round.is_rescue || half.due <= now;
         let due = self
             .table
@@ -160,7 +170,11 @@ impl Transactions {
             round.after = halves.last().map(|(offset, _)| *offset);
             round.next_step = turn.time.steady.plus(if halves.len() < STEP_MAX { 0 } else { STEP_MILLIS });
         }
+        let is_rescue = self.rounds.running.is_some_and(|round| round.is_rescue);
+        let mut room = turn.view.room_for_sends();
         for (offset, stored) in halves {
+            let bytes = stored.as_ref().map_or(0, |stored| record::size_of(&stored.message.as_record()));
+            room = room.saturating_sub(bytes as u64);
             if stored.is_none() && self.table.get(offset).is_some() {
                 tracing::error!(broker = %turn.identity, %offset, "the half message of an open transaction is gone");
             }
@@ -178,8 +192,19 @@ impl Transactions {
             match (self.duty, stored) {
                 (Duty::Acts, Some(stored)) => self.hand_over(turn, stored, actions),
                 (Duty::Acts, None) => self.forget(offset),
+                (_, Some(stored)) if !is_rescue && room == 0 => self.ask_in_place(turn, stored),
                 (_, stored) => self.renew(turn, offset, stored, actions),
             }
+        }
+    }
+
+    /// Asks about a half message where it lies, so that the remaining space is left to the answers.
+    fn ask_in_place(&mut self, turn: &Turn, Stored { offset, message, .. }: Stored) {
+        if let Some(half) = self.table.get(offset).filter(|_| !is_immune(turn, &message)) {
+            let (physical, store_time) = (half.physical, turn.time.wall);
+            let place = Appended { queue_offset: offset, physical: [physical].into(), end: physical, store_time };
+            self.rounds.ask_when_shown(message, &place);
+            self.rounds.has_asked_in_place = true;
         }
     }
 
@@ -223,7 +248,8 @@ impl Transactions {
             {
                 // Each check of a transaction goes to the next member, for perhaps only one of them knows.
                 let checks: usize = forms::property(&copy, key::TRANSACTION_CHECK_TIMES).parse().unwrap_or(0);
-                let pick = usize::try_from(copy.born.0).unwrap_or(0).wrapping_add(checks);
+                let pick =
+                    usize::try_from(copy.born.0).unwrap_or(0).wrapping_add(checks).wrapping_add(self.rounds.uncounted);
                 return Some((forms::property(&copy, key::PRODUCER_GROUP).to_owned(), pick, command));
             }
         }

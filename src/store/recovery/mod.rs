@@ -29,6 +29,7 @@ use super::error::Error;
 use super::options::Options;
 use super::owner::claim;
 use super::reserve;
+use super::space::PendingWork;
 use super::store::Store;
 use super::tombstones::Tombstones;
 use crate::env::{Disk, LockGuard};
@@ -142,10 +143,14 @@ impl Store {
             }
         }
         super::timers::cut_back(&recovered.shared, disk.as_ref(), recovered.end)?;
-        let store = Store::new(recovered, device, lock, now.steady);
-        Tombstones::load(&store.view())?;
+        let mut opened = Store::new(recovered, device, lock, now.steady);
+        Tombstones::load(&opened.view())?;
         progress.enter(Phase::Done);
-        Ok(store)
+        // All that came due while the broker was down would otherwise be written before the first survey has ended.
+        if let Ok(space) = disk.space(&store.commit_log) {
+            opened.limit_bytes(opened.log_disk(space, opened.written()).limits(PendingWork::Waits));
+        }
+        Ok(opened)
     }
 }
 

@@ -144,6 +144,8 @@ impl Wheel {
     pub(super) fn due(&mut self, now: Millis, delivery: Delivery) -> Result<Option<Due>, Error> {
         let Some(horizon) = self.horizon else { return Ok(None) };
         let appends = delivery == Delivery::Append;
+        let room =
+            if appends { usize::try_from(self.view.room_for_pending()).unwrap_or(usize::MAX) } else { usize::MAX };
         let mut draft = Draft {
             due: Due {
                 delivery,
@@ -155,9 +157,17 @@ impl Wheel {
             },
             has_moved: appends && self.has_unlogged(),
             timers_left: if appends { APPENDS_MAX } else { ESCAPES_MAX },
-            bytes_left: BYTES_MAX,
+            // Half, since other appends may come before the batch.
+            bytes_left: if room == 0 { BYTES_MAX } else { (room / 2).clamp(1, BYTES_MAX) },
             units_left: STEP_UNITS,
         };
+        // Without room for deliveries the owner only takes a batch of copies.
+        if let Some(before) = self.view.expiring().filter(|_| room == 0) {
+            self.take_expiring(before, &mut draft)?;
+            if draft.has_moved {
+                return Ok(Some(Due { lacks_some: self.lacks_some, ..draft.due }));
+            }
+        }
         let bursts = self.take_ticks(horizon.min(now), &mut draft)?;
         if let Some(before) = self.view.expiring().filter(|_| appends) {
             self.take_expiring(before, &mut draft)?;

@@ -37,13 +37,15 @@ pub struct Broker {
     inputs: Inputs,
     /// Answers that nobody has taken.
     pub replies: Vec<(RequestId, Command)>,
+    /// Requests to clients that nobody has taken.
+    pub pushes: Vec<Command>,
     requests: u64,
 }
 
 fn config(lines: &str) -> Arc<config::Broker> {
-    let text = format!(
-        "[[broker]]\nbrokerName = \"b\"\nstorePathRootDir = \"/b\"\nmaxMessageSize = 4096\nmessageIndexEnable = false\n{lines}\n"
-    );
+    let index = if lines.contains("messageIndexEnable") { "" } else { "messageIndexEnable = false" };
+    let text =
+        format!("[[broker]]\nbrokerName = \"b\"\nstorePathRootDir = \"/b\"\nmaxMessageSize = 4096\n{index}\n{lines}\n");
     let outside = Outside {
         read: Box::new(|_| Err(std::io::ErrorKind::NotFound.into())),
         var: Box::new(|_| None),
@@ -75,6 +77,7 @@ impl Broker {
             config,
             inputs: Inputs::default(),
             replies: Vec::new(),
+            pushes: Vec::new(),
             requests: 0,
         }
     }
@@ -105,6 +108,7 @@ impl Broker {
     pub fn turn(&mut self) {
         let mut wishes = self.turn_before_crash();
         self.replies.append(&mut wishes.replies);
+        self.pushes.append(&mut wishes.pushes);
         for job in wishes.jobs {
             self.inputs.push(Input::Job(job.run(&self.disk)));
         }
@@ -116,6 +120,11 @@ impl Broker {
             self.inputs.push(Input::Event(Event::DelayedRead { level, from, units }));
         }
         for FileWrite { kind, content, before } in wishes.files {
+            if let Kind::Epochs = kind {
+                let result = self.disk.replace(&self.config.epoch_file(), &content, None);
+                self.inputs
+                    .push(Input::Event(Event::EpochsSaved { result: result.map_err(|error| error.to_string()) }));
+            }
             let Kind::Table(file) = kind else { continue };
             if let Some(before) = before {
                 before(&self.disk).unwrap();
@@ -165,6 +174,7 @@ impl Broker {
         RequestId(self.requests)
     }
 
+    /// The response to the last request.
     pub fn answer(&mut self) -> Command {
         self.replies.clear();
         self.pass(0);
