@@ -2,10 +2,14 @@
 //!
 //! ```text
 //! operation                    POP retries (%RETRY%group_topic)    pull retries (%RETRY%group and the delay levels)
-//! reset, skip, clone           discarded                           those of the topic are discarded
+//! skip, reset forwards         discarded                           those of the topic are discarded
+//! rewind                       kept                                kept
 //! delete a topic               deleted with their retry topic      those of the topic are discarded
 //! delete a group and offsets   deleted with their retry topics     discarded
 //! ```
+//!
+//! `consumption/reset.rs` tells a skip from a rewind. A retry does not name its original offset, so a rewind also keeps the retries of the messages that
+//! it replays, as in Java.
 //!
 //! A retry topic that another group may use as well is never deleted implicitly: the retries of the one group are discarded instead
 //! (`consumption/retry_filter.rs`).
@@ -15,13 +19,15 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::catalogue::Catalogue;
+use super::consumption::leases::GroupQueue;
 use super::consumption::offsets::{ConsumerOffsets, TopicGroup};
+use super::consumption::reset::{self, QueueMove, ResetTarget};
 use super::consumption::retry_filter::{Discard, Owner, RetryFilter};
 use super::core::Core;
 use super::pop::Pops;
 use super::turn::Turn;
 use crate::protocol::body::topic::TopicConfig;
-use crate::protocol::ids::QueueId;
+use crate::protocol::ids::{QueueId, QueueOffset};
 use crate::protocol::pop::Source;
 use crate::protocol::topic_name::{self, RETRY_PREFIX};
 
@@ -77,12 +83,35 @@ impl<'a> RetryTopics<'a> {
         RetryTopics { catalogue, offsets: &mut consumption.offsets, pops, turn }
     }
 
-    /// An operator has set the offsets of a group in these queues. From now on it receives exactly the messages from those offsets on.
-    pub fn group_moved(&mut self, pair: &TopicGroup, queues: Range<i32>) {
-        queues.clone().for_each(|id| self.pops.group_reset(&pair.topic, &pair.group, QueueId(id)));
-        if topic_name::is_retry(&pair.topic) {
-            return;
+    /// An operator is about to set these offsets of a group. They are sorted by queue.
+    pub fn moving_group(&mut self, pair: &TopicGroup, target: ResetTarget, offsets: &[(QueueId, QueueOffset)]) {
+        let moves = offsets.iter().map(|&(queue, to)| QueueMove {
+            queue,
+            from: self.position(pair, queue).unwrap_or(to),
+            to,
+            end: self.turn.view.queue_range(&pair.topic, queue).max,
+        });
+        let skipped = reset::skipped_queues(target, &moves.collect::<Vec<_>>(), self.turn.time.wall);
+        for &(queue, to) in offsets {
+            let is_skipped = skipped.iter().any(|queues| queues.contains(&queue.0));
+            self.pops.group_reset(&pair.topic, &pair.group, queue, if is_skipped { QueueOffset(0) } else { to });
         }
+        if !topic_name::is_retry(&pair.topic) {
+            skipped.into_iter().for_each(|queues| self.discard_skipped(pair, queues));
+        }
+    }
+
+    /// How far a group has come in a queue; its committed offset may lag behind that. Unknown until POP has read its log.
+    fn position(&self, pair: &TopicGroup, id: QueueId) -> Option<QueueOffset> {
+        let cursor = self.pops.leases()?.cursor(&GroupQueue { pair: pair.clone(), id });
+        match cursor.filter(|cursor| cursor.committed == self.offsets.committed(pair, id)) {
+            Some(cursor) => Some(cursor.position()),
+            None => self.offsets.pull_position(&pair.topic, &pair.group, id),
+        }
+    }
+
+    /// Discards the POP and pull retries that come from these queues.
+    fn discard_skipped(&mut self, pair: &TopicGroup, queues: Range<i32>) {
         // The group may have retries from queues that the topic no longer has, and is not moved in those.
         let readable = self.catalogue.topics.get(&pair.topic).map_or(0, |(_, topic)| topic.read_queue_nums);
         let is_whole = queues == (0..readable) && self.offsets.queues_of(pair).iter().all(|id| id.0 < readable);
@@ -185,7 +214,7 @@ impl<'a> RetryTopics<'a> {
         for id in self.offsets.queues_of(&stored).into_iter().filter(|_| queues.is_none()) {
             let end = self.turn.view.queue_range(retry_topic, id).max;
             self.offsets.commit(self.turn.time.wall, retry_topic, group, id, end);
-            self.pops.group_reset(retry_topic, group, id);
+            self.pops.group_reset(retry_topic, group, id, QueueOffset(0));
         }
         self.discard(retry_topic, Owner::Pop(Arc::clone(group)), queues);
     }

@@ -7,6 +7,7 @@ pub mod leases;
 pub mod modes;
 pub mod offsets;
 pub mod pending_pulls;
+pub mod reset;
 pub mod retry_filter;
 pub mod rewinds;
 pub mod search;

@@ -60,10 +60,15 @@ impl Tenure {
 
     /// The group goes on where the table of offsets says. Ordered messages in flight are forgotten; others still come again, as in Java.
     pub fn follow_offset(&mut self, queue: &GroupQueue, cx: &Context<'_>) {
+        self.follow_offset_keeping(queue, QueueOffset(0), cx);
+    }
+
+    /// The same, but ordered messages before `keeps_before` stay in flight too.
+    fn follow_offset_keeping(&mut self, queue: &GroupQueue, keeps_before: QueueOffset, cx: &Context<'_>) {
         let Some(offset) = cx.consumption.offsets.committed(&queue.pair, queue.id) else { return self.forget(queue) };
         let cursor = self.leases.cursor_mut(queue);
         (cursor.next, cursor.committed) = (offset.max(QueueOffset(0)), Some(offset));
-        let pinned = cursor.pinned().collect();
+        let pinned = cursor.pinned().filter(|offset| *offset >= keeps_before).collect();
         self.start_over(queue, pinned);
     }
 
@@ -82,11 +87,11 @@ impl Tenure {
 
     pub fn heed(&mut self, notice: &Notice, cx: &Context<'_>) {
         match notice {
-            Notice::Reset(queue) if self.leases.cursor(queue).is_some() => {
-                self.end_deliveries(queue, cx);
-                self.follow_offset(queue, cx);
+            Notice::Reset { queue, keeps_before } if self.leases.cursor(queue).is_some() => {
+                self.end_deliveries(queue, *keeps_before, cx);
+                self.follow_offset_keeping(queue, *keeps_before, cx);
             }
-            Notice::Reset(_) => {}
+            Notice::Reset { .. } => {}
             Notice::TopicGone(topic) => self.forget_where(&|pair| pair.topic == *topic, cx),
             Notice::GroupGone { group, keeps_offsets: false } => self.forget_where(&|pair| pair.group == *group, cx),
             Notice::GroupGone { group, keeps_offsets: true } => self.take_back_deliveries(group, cx),
@@ -101,15 +106,15 @@ impl Tenure {
 
     fn forget_where(&mut self, is_gone: &dyn Fn(&TopicGroup) -> bool, cx: &Context<'_>) {
         for queue in self.queues_where(&|queue, _| is_gone(&queue.pair)) {
-            self.end_deliveries(&queue, cx);
+            self.end_deliveries(&queue, QueueOffset(0), cx);
             self.forget(&queue);
         }
     }
 
-    /// No message in flight comes again, and no handle that was given out has an effect.
-    fn end_deliveries(&mut self, queue: &GroupQueue, cx: &Context<'_>) {
+    /// Ends the leases from an offset on: those messages are not retried, and their handles have no effect.
+    fn end_deliveries(&mut self, queue: &GroupQueue, from: QueueOffset, cx: &Context<'_>) {
         let mut latest = cx.turn.time.wall;
-        for offset in self.leases.cursor_mut(queue).leased().collect::<Vec<_>>() {
+        for offset in self.leases.cursor_mut(queue).leased().filter(|offset| *offset >= from).collect::<Vec<_>>() {
             latest = self.leases.find(queue, offset).map_or(latest, |(_, known, _)| latest.max(known.stamp.pop_time));
             self.release(queue, offset);
         }

@@ -48,7 +48,7 @@ use super::core::Client;
 use super::stats::Stats;
 use super::turn::Turn;
 use crate::protocol::command::Command;
-use crate::protocol::ids::{Millis, Moment, PhysicalOffset, QueueId};
+use crate::protocol::ids::{Millis, Moment, PhysicalOffset, QueueId, QueueOffset};
 use crate::remoting::ConnectionId;
 
 pub(super) use entry::{appended, needed_from, request, scanned, upkeep};
@@ -95,10 +95,10 @@ impl Pops {
         self.tenure.as_ref().filter(|tenure| tenure.is_loaded).map(|tenure| &tenure.leases)
     }
 
-    /// An operator has moved a group, maybe to where it was.
-    pub fn group_reset(&mut self, topic: &Arc<str>, group: &Arc<str>, id: QueueId) {
+    /// An operator has moved a group, maybe to where it was. Its messages in flight before `keeps_before` stay in flight.
+    pub fn group_reset(&mut self, topic: &Arc<str>, group: &Arc<str>, id: QueueId, keeps_before: QueueOffset) {
         let pair = TopicGroup { topic: Arc::clone(topic), group: Arc::clone(group) };
-        self.notice(Notice::Reset(GroupQueue { pair, id }));
+        self.notice(Notice::Reset { queue: GroupQueue { pair, id }, keeps_before });
     }
 
     /// A topic was deleted.
@@ -139,7 +139,7 @@ struct Early {
 /// What an operator has done.
 #[derive(Debug)]
 enum Notice {
-    Reset(GroupQueue),
+    Reset { queue: GroupQueue, keeps_before: QueueOffset },
     TopicGone(Arc<str>),
     GroupGone { group: Arc<str>, keeps_offsets: bool },
     OffsetsReplaced,

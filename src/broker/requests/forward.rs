@@ -20,6 +20,7 @@ use crate::broker::answers::Answer;
 use crate::broker::catalogue::Catalogue;
 use crate::broker::clients::Clients;
 use crate::broker::consumption::offsets::TopicGroup;
+use crate::broker::consumption::reset::ResetTarget;
 use crate::broker::core::{Client, Core};
 use crate::broker::error::Error;
 use crate::broker::lite;
@@ -79,7 +80,7 @@ impl Core {
                     let reason = format!("Target offset {offset} not in consume queue range [{min}-{max}]");
                     return Err(Error::Failed { reason });
                 }
-                self.move_group(now, &search, &[(queue, offset)], actions);
+                self.move_group(now, &search, ResetTarget::Offsets, &[(queue, offset)], actions);
             }
             _ if search.queues.is_empty() => return Err(Error::Failed { reason: "No queues to reset.".to_owned() }),
             _ => actions.push(Action::FindOffsets { search: Box::new(search) }),
@@ -108,8 +109,9 @@ impl Core {
                 }
             }
         });
+        let target = search.time.map_or(ResetTarget::End, ResetTarget::Time);
         match checked {
-            Ok(offsets) => self.move_group(now, search, &offsets, actions),
+            Ok(offsets) => self.move_group(now, search, target, &offsets, actions),
             Err(error) => actions.push(Action::Reply { to: search.to, response: error.to_response() }),
         }
     }
@@ -119,19 +121,18 @@ impl Core {
         &mut self,
         now: Millis,
         search: &OffsetSearch,
+        target: ResetTarget,
         offsets: &[(QueueId, QueueOffset)],
         actions: &mut Vec<Action>,
     ) {
         let OffsetSearch { to, group, topic, .. } = search;
         tracing::info!(broker = %self.turn.identity, %group, %topic, ?offsets, "group moved by an administrator");
+        let pair = TopicGroup { topic: Arc::clone(topic), group: Arc::clone(group) };
+        RetryTopics::of(self).moving_group(&pair, target, offsets);
         let mut table = BTreeMap::new();
         for (queue, offset) in offsets {
             self.consumption.offsets.reset(now, topic, group, *queue, *offset);
             table.insert(queue_of(&self.turn, topic, queue.0), offset.0);
-        }
-        if let (Some((first, _)), Some((last, _))) = (offsets.first(), offsets.last()) {
-            let pair = TopicGroup { topic: Arc::clone(topic), group: Arc::clone(group) };
-            RetryTopics::of(self).group_moved(&pair, first.0..last.0 + 1);
         }
         for pull in self.consumption.pending_pulls.release_group(topic, group) {
             match self.consumption.offsets.take_reset(topic, group, pull.queue) {

@@ -10,6 +10,7 @@ use crate::broker::catalogue::groups::GROUPS_MAX;
 use crate::broker::clients::Clients;
 use crate::broker::consumption::Consumption;
 use crate::broker::consumption::offsets::TopicGroup;
+use crate::broker::consumption::reset::ResetTarget;
 use crate::broker::core::Core;
 use crate::broker::error::Error;
 use crate::broker::lite;
@@ -24,6 +25,7 @@ use crate::protocol::headers::group_admin::{
     AllGroupConfigRequest, AllGroupConfigResponse, CloneGroupOffsetRequest, CorrectionOffsetRequest,
     DeleteGroupRequest, GroupForbiddenRequest, GroupRequest,
 };
+use crate::protocol::ids::QueueId;
 use crate::protocol::topic_name;
 
 use super::lookup::body;
@@ -159,8 +161,13 @@ pub(super) fn clone_group_offset(
             continue;
         }
         let Some(queues) = core.catalogue.topics.get(&topic).map(|(_, topic)| topic.read_queue_nums) else { continue };
-        core.consumption.offsets.clone_group(core.turn.time.wall, &topic, source, target);
-        RetryTopics::of(core).group_moved(&TopicGroup { topic, group: target.into() }, 0..queues);
+        let offset_in = |id| {
+            core.consumption.offsets.committed(&from, id).unwrap_or_else(|| core.turn.view.queue_range(&topic, id).max)
+        };
+        let offsets: Vec<_> = (0..queues).map(QueueId).map(|id| (id, offset_in(id))).collect();
+        let pair = TopicGroup { topic, group: target.into() };
+        RetryTopics::of(core).moving_group(&pair, ResetTarget::Offsets, &offsets);
+        core.consumption.offsets.clone_group(core.turn.time.wall, &pair.topic, source, target);
     }
     core.pops.offsets_replaced();
     if source != target {

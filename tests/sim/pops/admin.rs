@@ -2,7 +2,7 @@
 //! Its two groups share a retry topic, because their names are ambiguous.
 //!
 //! A message that was skipped or deleted never comes again. Every other message comes, to its own group only, until it is acknowledged, and again after a
-//! rewind. An ack with a handle from before an operation changes neither.
+//! rewind to before it. A rewind loses no older message. An ack with a handle from before an operation changes none of this.
 //!
 //! `SIM_SEEDS=n cargo test --test sim pop_admin_seeds` runs so many seeds of each world, `SIM_SEED=n` one.
 
@@ -42,10 +42,15 @@ pub enum Mistake {
 enum Operation {
     DeleteTopic,
     SetQueues(i32),
-    DeleteGroup { with_offsets: bool },
+    DeleteGroup {
+        with_offsets: bool,
+    },
     CreateGroup,
     Skip,
     Rewind,
+    /// Asks for the group's offset in queue 0, to rewind to the half of it.
+    QueryOffset,
+    RewindFirstQueue(i64),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +67,8 @@ enum State {
 struct Message {
     pair: usize,
     queue: i32,
+    /// Known once its send has succeeded.
+    offset: i64,
     state: State,
 }
 
@@ -150,13 +157,14 @@ impl Client {
 
     fn plan_operation(&mut self, pair: usize) {
         use Operation::*;
-        let operations = match self.chance.below(7) {
+        let operations = match self.chance.below(8) {
             0 => vec![DeleteTopic, SetQueues(QUEUES)],
             1 => vec![DeleteGroup { with_offsets: true }, CreateGroup],
             2 => vec![DeleteGroup { with_offsets: false }, CreateGroup],
             3 => vec![SetQueues(1 + self.queues[pair] % QUEUES)],
             4 => vec![Skip],
             5 => vec![Rewind],
+            6 => vec![QueryOffset],
             _ => return self.is_ordered[pair] ^= true,
         };
         self.plan.extend(operations.into_iter().map(|operation| (pair, operation)));
@@ -190,12 +198,22 @@ impl Client {
             }
             Operation::Rewind if self.mistake != Some(Mistake::RewindSkips) => reset(0),
             Operation::Skip | Operation::Rewind => reset(-1),
+            Operation::QueryOffset => command(
+                request::QUERY_CONSUMER_OFFSET,
+                &[("consumerGroup", &group), ("topic", &topic), ("queueId", &0)],
+            ),
+            Operation::RewindFirstQueue(offset) => {
+                let mut rewind = reset(0);
+                rewind.ext.set("queueId", 0);
+                rewind.ext.set("offset", offset);
+                rewind
+            }
         }
     }
 
     fn send(&mut self, pair: usize) -> (Command, Purpose) {
         let (number, queue) = (self.messages.len(), self.chance.below(self.queues[pair] as u64) as i32);
-        self.messages.push(Message { pair, queue, state: State::Unknown });
+        self.messages.push(Message { pair, queue, offset: 0, state: State::Unknown });
         let mut send = command(
             request::SEND_MESSAGE_V2,
             &[("a", &"p"), ("b", &PAIRS[pair].1), ("c", &"TBW102"), ("d", &QUEUES), ("e", &queue)],
@@ -246,9 +264,19 @@ impl Client {
         if self.tells {
             println!("       {purpose:?}: {} {:?} {:?}", answer.code, answer.remark, answer.ext.get("msgOffsetInfo"));
         }
+        let offset_in = |field: &str| answer.ext.get(field).and_then(|offset| offset.parse::<i64>().ok());
         match purpose {
+            Purpose::Operate(pair, Operation::QueryOffset) => {
+                self.plan.pop_front();
+                if let Some(offset) = offset_in("offset").filter(|offset| *offset > 0) {
+                    self.plan.push_front((pair, Operation::RewindFirstQueue(offset / 2)));
+                }
+            }
             _ if answer.code != response::SUCCESS => {}
-            Purpose::Send(number) => self.messages[number].state = State::Owed,
+            Purpose::Send(number) => {
+                let message = &mut self.messages[number];
+                (message.state, message.offset) = (State::Owed, offset_in("queueOffset").unwrap());
+            }
             Purpose::Pop(pair) => return self.popped(pair, answer),
             Purpose::Operate(pair, operation) => self.operated(pair, operation),
             Purpose::Ack => {}
@@ -260,13 +288,15 @@ impl Client {
         self.plan.pop_front();
         let (queues, state) = match operation {
             Operation::SetQueues(queues) => return self.queues[pair] = queues,
-            Operation::CreateGroup => return,
+            Operation::CreateGroup | Operation::QueryOffset => return,
             Operation::DeleteTopic => (QUEUES, Some(State::Deleted)),
             Operation::DeleteGroup { with_offsets } => (QUEUES, with_offsets.then_some(State::Owed)),
             Operation::Skip => (self.queues[pair], Some(State::Skipped)),
             Operation::Rewind => (self.queues[pair], Some(State::Owed)),
+            Operation::RewindFirstQueue(_) => (1, Some(State::Owed)),
         };
-        let is_affected = |message: &Message| message.pair == pair && message.queue < queues;
+        let from = if let Operation::RewindFirstQueue(offset) = operation { offset } else { 0 };
+        let is_affected = |message: &Message| message.pair == pair && message.queue < queues && message.offset >= from;
         let before = self.stale.len();
         self.stale.extend(self.in_hand.extract_if(.., |delivery| is_affected(&self.messages[delivery.number])));
         self.operations_with_work += usize::from(self.stale.len() > before);

@@ -57,7 +57,8 @@ impl Cursor {
     }
 
     /// What may be committed once the log of now is safe.
-    pub(super) fn position(&self) -> QueueOffset {
+    #[must_use]
+    pub fn position(&self) -> QueueOffset {
         let from = self.committed.unwrap_or(QueueOffset(i64::MIN));
         self.pinned.range(from..).next().map_or(self.next, |offset| self.next.min(*offset))
     }

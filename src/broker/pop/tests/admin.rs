@@ -76,7 +76,7 @@ fn drain(bench: &mut Bench) -> String {
     wait(bench, 2 * INVISIBLE);
     let mut got = pop(bench, &[]);
     got.iter().for_each(|got| ack(bench, got));
-    got.sort_by(|one, other| one.body.cmp(&other.body));
+    got.sort_by(|one, other| (&one.body, one.attempts).cmp(&(&other.body, other.attempts)));
     shown(&got)
 }
 
@@ -98,9 +98,12 @@ fn a_group_that_becomes_ordered_gets_its_waiting_retries_first() {
 }
 
 #[test]
-fn after_a_reset_a_group_gets_exactly_the_messages_from_that_time_on() {
+fn a_skip_discards_retries_and_a_rewind_keeps_them() {
     let second = crate::broker::testing::START.0 + 1;
-    for (time, expected) in [(-1, ""), (0, "hidden retried waits"), (second, "hidden")] {
+    let now = second + INVISIBLE;
+    // A rewind to `second` replays queue 1 and leaves queue 0 at its end.
+    let rewinds = [(0, "hidden retried retried'' waits waits''"), (second, "hidden retried'' waits''")];
+    for (time, expected) in [(-1, ""), (now, "")].into_iter().chain(rewinds) {
         for (lines, restarts) in [("", false), ("", true), ("enableRetryTopicV2 = true", true)] {
             let bench = &mut with_pending_work(lines);
             reset_to_time(bench, time, &[]);
@@ -110,6 +113,55 @@ fn after_a_reset_a_group_gets_exactly_the_messages_from_that_time_on() {
             assert_eq!(drain(bench), expected, "to {time}, {lines}, restart: {restarts}");
         }
     }
+}
+
+#[test]
+fn a_rewind_keeps_older_messages_in_flight_also_when_it_is_repeated() {
+    for restarts in [false, true] {
+        let bench = &mut broker("", &["acked", "older", "replayed"]);
+        // The committed offset has not followed this pop yet.
+        let got = pop(bench, &[]);
+        reset(bench, "2");
+        reset(bench, "2");
+        if restarts {
+            restart(bench, true);
+        }
+        ack(bench, &got[0]);
+        ack(bench, &got[2]);
+        assert_eq!(drain(bench), "older' replayed", "restart: {restarts}");
+    }
+}
+
+#[test]
+fn a_reset_forwards_discards_older_messages_in_flight_and_retries() {
+    let bench = &mut with_pending_work("");
+    ["skipped", "next"].iter().for_each(|body| drop(bench.produce("t", 0, body, "")));
+    reset(bench, "3");
+    assert_eq!(drain(bench), "hidden' next");
+}
+
+#[test]
+fn a_rewind_keeps_pull_retries_also_in_their_delay_level() {
+    let bench = &mut broker("", &[]);
+    send_back(bench, "g", ("t", 0), "due");
+    bench.pass(DELAY);
+    send_back(bench, "g", ("t", 0), "delayed");
+    bench.produce("t", 0, "replayed", "");
+    assert_eq!(pull(bench, "g", "t"), "due delayed replayed");
+    reset(bench, "2");
+    bench.pass(DELAY);
+    assert_eq!(pull(bench, "g", "%RETRY%g"), "due delayed");
+}
+
+#[test]
+fn cloning_older_offsets_is_a_rewind() {
+    let bench = &mut with_pending_work("");
+    for (queue, offset) in [(0, 1), (1, 1)] {
+        let offsets = &mut bench.machine.core.consumption.offsets;
+        offsets.commit(bench.now.wall, "t", "behind", QueueId(queue), QueueOffset(offset));
+    }
+    operate(bench, request::CLONE_GROUP_OFFSET, &[("srcGroup", "behind"), ("destGroup", "g"), ("offline", "true")]);
+    assert_eq!(drain(bench), "hidden' retried'' waits waits''");
 }
 
 #[test]
@@ -137,7 +189,7 @@ fn a_reset_keeps_the_retries_of_a_removed_queue() {
     set_queues(bench, "1");
     bench.pass(INVISIBLE);
     reset_to_time(bench, 0, &[]);
-    assert_eq!(drain(bench), "hidden' retried waits");
+    assert_eq!(drain(bench), "hidden' retried retried'' waits waits''");
 }
 
 #[test]
@@ -243,7 +295,7 @@ fn a_reset_in_the_first_turn_after_a_restart_applies_to_the_checkpoints_in_the_l
     let bench = &mut with_pending_work("");
     forget(bench, true);
     reset(bench, "0");
-    assert_eq!(drain(bench), "hidden' retried waits");
+    assert_eq!(drain(bench), "hidden' retried retried'' waits waits''");
 }
 
 #[test]

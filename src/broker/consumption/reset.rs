@@ -1,0 +1,83 @@
+//! Whether a reset of a group's offsets is a skip or a rewind, for each queue. Pure.
+//!
+//! A skip discards the queue's messages in flight and its retries. A rewind keeps every unacknowledged message. A queue whose offset does not change
+//! follows the rest of the request: a rewind leaves an idle queue at its end, and that must not discard the retries of this queue.
+
+use std::ops::Range;
+
+use crate::protocol::ids::{Millis, QueueId, QueueOffset};
+
+/// A time that is at most this old means "now". It allows for the connection setup of a tool and for a small clock skew.
+const NOW_WITHIN_MILLIS: i64 = 5_000;
+
+/// Where the operator has asked to move the group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ResetTarget {
+    /// The end of each queue, as with `mqadmin skipAccumulatedMessage`.
+    End,
+    /// The first message from this time on.
+    Time(Millis),
+    /// Explicit offsets, or those of another group.
+    Offsets,
+}
+
+/// The change of a group's offset in one queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct QueueMove {
+    /// The queue.
+    pub queue: QueueId,
+    /// The group's position before the reset.
+    pub from: QueueOffset,
+    /// Its new offset.
+    pub to: QueueOffset,
+    /// The end of the queue.
+    pub end: QueueOffset,
+}
+
+/// The queues in which the reset is a skip, as ranges of ids. `moves` is sorted by queue.
+#[must_use]
+pub fn skipped_queues(target: ResetTarget, moves: &[QueueMove], now: Millis) -> Vec<Range<i32>> {
+    let is_past = matches!(target, ResetTarget::Time(time) if time.plus(NOW_WITHIN_MILLIS) < now);
+    let is_to_end = !is_past && moves.iter().all(|one| one.to >= one.end);
+    let (any_back, any_forward) =
+        (moves.iter().any(|one| one.to < one.from), moves.iter().any(|one| one.to > one.from));
+    // Consumers may have passed the end that a skip has found by the time it is applied.
+    let skips_all = target == ResetTarget::End || !any_back && (any_forward || is_to_end);
+    let mut ranges: Vec<Range<i32>> = Vec::new();
+    for id in moves.iter().filter(|one| skips_all || one.to > one.from).map(|one| one.queue.0) {
+        match ranges.last_mut() {
+            Some(last) if last.end == id => last.end += 1,
+            _ => ranges.push(id..id + 1),
+        }
+    }
+    ranges
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each queue ends at 9, and moves from the first offset to the second.
+    fn skipped(target: ResetTarget, moves: &[(i64, i64)]) -> String {
+        let moves = moves.iter().zip(0..).map(|((from, to), id)| QueueMove {
+            queue: QueueId(id),
+            from: QueueOffset(*from),
+            to: QueueOffset(*to),
+            end: QueueOffset(9),
+        });
+        format!("{:?}", skipped_queues(target, &moves.collect::<Vec<_>>(), Millis(60_000)))
+    }
+
+    #[test]
+    fn a_reset_skips_in_queues_that_move_forwards_and_the_others_follow_the_request() {
+        let (past, now) = (ResetTarget::Time(Millis(0)), ResetTarget::Time(Millis(59_000)));
+        assert_eq!(skipped(past, &[(9, 5), (9, 9)]), "[]");
+        assert_eq!(skipped(now, &[(5, 5), (9, 9)]), "[]", "a repeated rewind");
+        assert_eq!(skipped(past, &[(9, 9), (9, 9)]), "[]", "a rewind at an idle broker");
+        assert_eq!(skipped(now, &[(9, 9), (9, 9)]), "[0..2]");
+        assert_eq!(skipped(past, &[(1, 5), (9, 9)]), "[0..2]");
+        assert_eq!(skipped(past, &[(1, 5), (1, 5), (9, 5), (1, 5)]), "[0..2, 3..4]");
+        assert_eq!(skipped(ResetTarget::Offsets, &[(9, 9)]), "[0..1]");
+        assert_eq!(skipped(ResetTarget::End, &[(9, 8)]), "[0..1]");
+    }
+}
