@@ -16,6 +16,7 @@ pub use mqcontainer::bench::chart;
 
 pub mod deployment;
 pub mod figures;
+pub mod flood;
 pub mod generator;
 pub mod machine;
 #[path = "../../examples/support/ports.rs"]

@@ -11,7 +11,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a bench that cannot go on ends")]
 
 mod bare;
-mod flood;
 #[path = "../harness/mod.rs"]
 mod harness;
 
@@ -23,6 +22,7 @@ use clap::Parser;
 
 use harness::deployment::{Deployment, Group, Kind, Plan};
 use harness::figures::{median, show};
+use harness::flood;
 use harness::generator::{self, Generator};
 use harness::machine::Machine;
 
