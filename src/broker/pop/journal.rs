@@ -115,6 +115,9 @@ impl Tenure {
     /// Ends the lease of a message.
     pub fn release(&mut self, queue: &GroupQueue, offset: QueueOffset) {
         if let Some(stamp) = self.leases.release(queue, offset) {
+            if stamp.pop_time < self.began && !stamp.is_ordered {
+                self.timed.settle(&stamp, offset);
+            }
             let ending = Ending { is_timed: records::is_long(&stamp), is_counted: true };
             self.journal.ended(stamp, offset, ending);
             self.log.has_moved = true;

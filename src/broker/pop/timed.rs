@@ -20,7 +20,7 @@ use crate::store::NewMessage;
 /// Acks that wait for their checkpoints. The message of a further one may come again.
 const EARLY_ACKS_MAX: usize = 262_144;
 
-/// Messages of earlier tenures for which an ack or a change of the invisible time is remembered.
+/// Messages for which the end of a checkpoint from an earlier tenure is remembered.
 const SETTLED_MAX: usize = 100_000;
 
 /// For so long after its invisible time a checkpoint of Java's may still be on its way.
@@ -41,13 +41,26 @@ pub(super) struct Timed {
     early_acks: BTreeMap<(GroupQueue, Millis, QueueOffset), Fired>,
     /// An ack was dropped at the limit since `early_acks` was last empty.
     has_overflowed: bool,
-    /// Messages whose handles from before this tenure have been followed by an ack into the timers.
+    /// For each message, the pop time of the latest checkpoint from before this tenure that has ended during it.
     settled: BTreeMap<(GroupQueue, QueueOffset), Millis>,
 }
 
 impl Timed {
     pub fn has_early_acks(&self) -> bool {
         !self.early_acks.is_empty()
+    }
+
+    /// Remembers that a checkpoint from before this tenure has ended for a message, so that neither its handle nor its
+    /// twin puts the message in flight again.
+    pub fn settle(&mut self, stamp: &Stamp, offset: QueueOffset) {
+        if self.settled.len() < SETTLED_MAX {
+            let latest = self.settled.entry((stamp.queue.clone(), offset)).or_insert(stamp.pop_time);
+            *latest = stamp.pop_time.max(*latest);
+        }
+    }
+
+    fn is_settled(&self, stamp: &Stamp, offset: QueueOffset) -> bool {
+        self.settled.get(&(stamp.queue.clone(), offset)).is_some_and(|latest| stamp.pop_time <= *latest)
     }
 
     /// Lowers the places from which a restart reads the revive topic, so that it finds the early acks again.
@@ -82,7 +95,7 @@ impl Tenure {
                 // A restart may begin to read between the early ack and this checkpoint, so the ack is written again.
                 self.journal.ended(stamp.clone(), lease.offset, Ending::default());
             }
-            !is_acked && !is_own_twin
+            !is_acked && !is_own_twin && !self.timed.is_settled(stamp, lease.offset)
         });
     }
 
@@ -104,11 +117,9 @@ impl Tenure {
             && cx.turn.time.wall.since(named.visible_at()) < LATE_TIMER_MILLIS
             && self.may_have_timed_checkpoints(cx.turn)
             && cx.catalogue.groups.get(&named.queue.pair.group).is_some()
-            && self.timed.settled.get(&(named.queue.clone(), offset)) < Some(&named.pop_time);
+            && !self.timed.is_settled(named, offset);
         if may_be {
-            if self.timed.settled.len() < SETTLED_MAX {
-                self.timed.settled.insert((named.queue.clone(), offset), named.pop_time);
-            }
+            self.timed.settle(named, offset);
             self.journal.ended(named.clone(), offset, Ending { is_timed: true, is_counted: false });
         }
         may_be

@@ -98,3 +98,29 @@ fn an_ack_after_a_restart_is_final_and_counts_once() {
     assert_eq!(hide(bench, &got[0], 0, &[]), 208);
     assert_eq!((bench.machine.store.view().log_range(), counted(bench)), (log, (0, 1)));
 }
+
+#[test]
+fn a_handle_from_before_a_restart_does_not_undo_a_reset() {
+    let bench = &mut broker("", &["a"]);
+    let got = pop_long(bench);
+    bench.pass(1);
+    restart(bench, true);
+    reset(bench, "1");
+    assert_eq!(hide(bench, &got[0], 0, &[]), 208);
+    wait(bench, 5_000);
+    assert_eq!(shown(&pop(bench, &[])), "");
+}
+
+#[test]
+fn a_twin_from_before_a_restart_does_not_undo_an_ack() {
+    let bench = &mut broker("", &["a"]);
+    let got = pop_long(bench);
+    bench.pass(1);
+    restart(bench, true);
+    ack(bench, &got[0]);
+    // The twin has fired, and the ack that follows it has not.
+    bench.pass(LONG - 500);
+    assert_eq!(hide(bench, &got[0], 0, &[]), 208);
+    wait(bench, 5_000);
+    assert_eq!(shown(&pop(bench, &[])), "");
+}
