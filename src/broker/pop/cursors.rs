@@ -40,7 +40,9 @@ impl Tenure {
     pub fn start_at(&mut self, queue: &GroupQueue, start: QueueOffset, cx: &mut Context<'_>) {
         let is_new = self.leases.cursor(queue).is_none()
             && cx.consumption.offsets.committed(&queue.pair, queue.id).is_none_or(|at| at.0 < 0);
-        let exists = cx.catalogue.groups.get(&queue.pair.group).is_some()
+        // A broker that cannot create groups now serves them without an entry in its table.
+        let may_be_unlisted = cx.turn.is_slave() || cx.catalogue.tables.is_full();
+        let exists = (may_be_unlisted || cx.catalogue.groups.get(&queue.pair.group).is_some())
             && start < cx.turn.view.queue_range(&queue.pair.topic, queue.id).max;
         if is_new && exists {
             self.create_cursor(queue, start, cx);

@@ -1,6 +1,9 @@
 use super::*;
+use crate::broker::consumption::leases::GroupQueue;
+use crate::broker::consumption::offsets::TopicGroup;
 use crate::broker::event::Event;
 use crate::broker::group::Members;
+use crate::broker::pop::Context;
 use crate::config::Role;
 use crate::protocol::codes::own;
 use crate::protocol::ids::{BrokerId, QueueOffset};
@@ -121,4 +124,18 @@ fn a_slave_goes_on_with_what_it_knew_when_its_master_does_not_come_after_all() {
     assert_eq!(answer(bench, request::POP_MESSAGE, &[]).code, 14);
     wait(bench, 1_000);
     assert_eq!(shown(&pop(bench, &[])), "new");
+}
+
+#[test]
+fn an_acting_slave_starts_an_unlisted_group_at_the_offset_read_from_disk() {
+    let bench = &mut broker("enableSlaveActingMaster = true", &["a", "b"]);
+    as_slave(bench, &[1]);
+    bench.pass(1);
+    let queue = GroupQueue { pair: TopicGroup { topic: "t".into(), group: "g".into() }, id: QueueId(0) };
+    let Core { pops, turn, catalogue, consumption, stats, .. } = &mut bench.machine.core;
+    assert!(catalogue.groups.get("g").is_none());
+    let mut actions = Vec::new();
+    let mut cx = Context { turn, catalogue, consumption, stats, actions: &mut actions };
+    pops.tenure.as_mut().unwrap().start_at(&queue, QueueOffset(1), &mut cx);
+    assert_eq!(shown(&pop(bench, &[])), "b");
 }
