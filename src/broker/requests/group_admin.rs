@@ -152,7 +152,10 @@ pub(super) fn clone_group_offset(
     topic_name::check_group(target).map_err(|_| Error::GroupIllegal { group: target.to_owned() })?;
     let topics: Vec<Arc<str>> = match header.topic.filter(|topic| !topic.trim().is_empty()) {
         Some(topic) => vec![topic.into()],
-        None => core.consumption.offsets.topics_of(source).cloned().collect(),
+        // The target does not read the source's retries. If it shares a retry topic, it would skip its own.
+        None => {
+            core.consumption.offsets.topics_of(source).filter(|topic| !topic_name::is_retry(topic)).cloned().collect()
+        }
     };
     for topic in topics {
         let from = TopicGroup { topic: Arc::clone(&topic), group: source.into() };

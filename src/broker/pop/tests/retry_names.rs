@@ -1,6 +1,6 @@
 //! Derived retry topic names that are ambiguous or too long.
 
-use super::admin::{DELAY, delete_group, delete_topic, pull, send_back};
+use super::admin::{DELAY, delete_group, delete_topic, operate, pull, send_back};
 use super::*;
 use crate::protocol::body::topic::TopicConfig;
 
@@ -109,4 +109,13 @@ fn a_too_long_name_in_an_older_store_is_not_registered() {
     bench.machine.core.catalogue.topics.put(bench.now.wall, TopicConfig { topic_name, ..TopicConfig::default() });
     let registered = bench.machine.core.announcement().topics;
     assert_eq!(registered.topic_config_table.len() + 1, bench.machine.core.catalogue.topics.len());
+}
+
+#[test]
+fn cloned_offsets_skip_no_retry_of_another_topic() {
+    let bench = &mut with_shared_retry_topic();
+    bench.commit(SHARED, "a_b", 3);
+    let fields = [("srcGroup", "a_b"), ("destGroup", "a"), ("topic", ""), ("offline", "true")];
+    operate(bench, request::CLONE_GROUP_OFFSET, &fields);
+    assert_eq!(pop_as(bench, "a", "b_d"), "b_d'");
 }
