@@ -59,7 +59,7 @@ impl AdminAnswers {
 /// The response to this request is to pass through [`hold`].
 ///
 /// # Errors
-/// [`Error::Busy`] at a master that cannot end leases now, because it is joining its group or has lost its lease.
+/// [`Error::Busy`] at a master that cannot end leases now, because it is joining its group or is fenced.
 pub fn expect(core: &mut Core, to: RequestId) -> Result<(), Error> {
     if !core.leadership.delivers(&core.turn) {
         if !core.turn.is_slave()
