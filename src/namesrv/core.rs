@@ -249,6 +249,11 @@ impl Core {
             }
             TopicsRequest::Delete { topic, cluster } => {
                 self.table.delete_topic(&topic, cluster.as_deref());
+                // A layout would take up room for ever, and would apply to a new topic of this name.
+                if !self.table.has_topic(&topic) && self.kv.get(header::QUEUE_LAYOUTS, &topic).is_some() {
+                    self.kv.delete(header::QUEUE_LAYOUTS, &topic);
+                    effects.persist = Some(File::KeyValues);
+                }
                 Answer::default()
             }
             TopicsRequest::SetWritePermission { broker, what } => {

@@ -204,6 +204,8 @@ struct Waiting {
     file: File,
     reply: ReplySlot,
     answer: Answer,
+    /// Whether the request fails if the file cannot be written.
+    needs_disk: bool,
 }
 
 struct Owner {
@@ -338,6 +340,8 @@ impl Owner {
 
     fn carry(&mut self, Arrived { request, reply, connection }: Arrived) {
         let registers = matches!(request, request::Request::Broker(BrokerRequest::Register(_)));
+        // Deleting a topic and closing a broker for writes work without a disk, as they do in Java.
+        let needs_disk = matches!(request, request::Request::KeyValue(_));
         let mut effects = Effects::default();
         let outcome = self.core.handle(request, connection.id(), self.env.clock.monotonic(), &mut effects);
         // Closed while the registration waited here: its close may have been handled already.
@@ -350,7 +354,7 @@ impl Owner {
             tracing::warn!(remote = %connection.remote(), %error, "registration refused");
         }
         match (outcome, effects.persist) {
-            (Ok(answer), Some(file)) => self.unwritten.push(Waiting { file, reply, answer }),
+            (Ok(answer), Some(file)) => self.unwritten.push(Waiting { file, reply, answer, needs_disk }),
             (Ok(answer), None) => reply.answer(success(answer)),
             (Err(error), _) => reply.answer(refusal(&error)),
         }
@@ -409,15 +413,14 @@ impl Owner {
 
     fn end_write(&mut self, outcome: &Result<(), String>) {
         let Some((_, waiting)) = self.writing.take() else { return };
-        for Waiting { file, reply, answer } in waiting {
+        for Waiting { file, reply, answer, needs_disk } in waiting {
             let path = self.files.path(file).display().to_string();
             let error = outcome.as_ref().err().map(|reason| Error::NotWritten { path, reason: reason.clone() });
             if let Some(error) = &error {
                 tracing::error!(%error, "it is lost when this NameServer stops");
             }
             reply.answer(match error {
-                // Closing a broker for writes is for now, and works without a disk as it does in Java.
-                Some(error) if file == File::KeyValues => refusal(&error),
+                Some(error) if needs_disk => refusal(&error),
                 _ => success(answer),
             });
         }

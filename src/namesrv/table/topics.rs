@@ -57,6 +57,12 @@ impl Table {
         self.topics.keys().map(ToString::to_string).collect()
     }
 
+    /// Whether any broker has queues of this topic.
+    #[must_use]
+    pub fn has_topic(&self, topic: &str) -> bool {
+        self.topics.contains_key(topic)
+    }
+
     /// The topics with queues on a broker of this cluster (224).
     #[must_use]
     pub fn topics_of_cluster(&self, cluster: &str) -> BTreeSet<String> {

@@ -3,6 +3,9 @@
 use super::header;
 use crate::protocol::ids::{BrokerId, PhysicalOffset};
 
+/// The namespace of the key-value configuration in which Proxies store the brokers of a topic, under the topic's name.
+pub(crate) const QUEUE_LAYOUTS: &str = "PROXY_QUEUE_LAYOUT";
+
 header! {
     /// Route of a topic (105 GET_ROUTEINFO_BY_TOPIC).
     RouteRequest<'a> = "GetRouteInfoRequestHeader" {

@@ -24,12 +24,9 @@ use super::routes::{AGE, Master, Route};
 use super::{Error, Shared, catalogue, locked};
 use crate::env::TaskKind;
 use crate::protocol::codes::{request, response};
-use crate::protocol::headers::namesrv::{KvRequest, KvResponse, PutKvRequest};
+use crate::protocol::headers::namesrv::{KvRequest, KvResponse, PutKvRequest, QUEUE_LAYOUTS};
 use crate::protocol::ids::{QueueId, millis};
 use layout::Layout;
-
-/// Where the NameServers' key-value configuration has the layouts, by topic.
-const NAMESPACE: &str = "PROXY_QUEUE_LAYOUT";
 
 /// How long a send waits for the stored layout when the Proxy has one to go on with.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
@@ -184,7 +181,7 @@ fn log_changes(topic: &str, before: &Layout, after: &Layout) {
 
 /// The stored layout, which is empty if there is none or it is unreadable. None if no NameServer answers.
 async fn fetch(shared: &Shared, topic: &str) -> Option<Layout> {
-    let header = KvRequest { namespace: NAMESPACE, key: topic };
+    let header = KvRequest { namespace: QUEUE_LAYOUTS, key: topic };
     let answer = shared.routes.ask(command(request::GET_KV_CONFIG, |ext| header.encode(ext))).await.ok()?;
     if answer.code == response::QUERY_NOT_FOUND {
         return Some(Layout::default());
@@ -197,7 +194,7 @@ async fn fetch(shared: &Shared, topic: &str) -> Option<Layout> {
 /// A failure is logged only for a change, as every later update tries again.
 async fn store(shared: Arc<Shared>, topic: String, layout: Layout, is_change: bool) {
     let value = serde_json::json!(layout).to_string();
-    let header = PutKvRequest { namespace: NAMESPACE, key: &topic, value: &value };
+    let header = PutKvRequest { namespace: QUEUE_LAYOUTS, key: &topic, value: &value };
     let request = command(request::PUT_KV_CONFIG, |ext| header.encode(ext));
     let outcome = tokio::select! {
         () = shared.env.tasks.cancelled() => return,

@@ -8,6 +8,8 @@ use super::*;
 /// Enough keys for every queue of two brokers.
 const KEYS: usize = 12;
 
+const NAMESPACE: &str = "PROXY_QUEUE_LAYOUT";
+
 /// A message of the topic type `kind` with that message group or lite topic.
 fn keyed(kind: &str, key: usize) -> Message {
     let name = Some(format!("key-{key}"));
@@ -31,12 +33,27 @@ async fn in_use(kind: &str, proxy_keys: &str) -> (Cluster, Client) {
     cluster.topic(TOPIC, kind, 2, 6).await;
     let client = cluster.client("c").await;
     assert_eq!(codes(&client, kind).await, [Code::Ok; KEYS]);
-    let mut question = Command { code: request::GET_KV_CONFIG, ..Command::default() };
-    question.ext.set("namespace", "PROXY_QUEUE_LAYOUT");
-    question.ext.set("key", TOPIC);
-    let ask = || cluster.admin.call(&cluster.running.namesrv, question.clone());
-    until("the layout is stored", || async { ask().await.is_ok() }).await;
+    until("the layout is stored", || async { stored_layout(&cluster).await.is_some() }).await;
     (cluster, client)
+}
+
+fn request_with(code: i32, fields: &[(&str, &str)]) -> Command {
+    let mut command = Command { code, ..Command::default() };
+    fields.iter().for_each(|(name, value)| command.ext.set(name, value));
+    command
+}
+
+async fn stored_layout(cluster: &Cluster) -> Option<String> {
+    let question = request_with(request::GET_KV_CONFIG, &[("namespace", NAMESPACE), ("key", TOPIC)]);
+    let answer = cluster.admin.call(&cluster.running.namesrv, question).await.ok()?;
+    answer.ext.get("value").map(str::to_owned)
+}
+
+/// Deletes the topic as `mqadmin deleteTopic` does.
+async fn delete_topic(cluster: &Cluster) {
+    cluster.tell_all(request_with(request::DELETE_TOPIC_IN_BROKER, &[("topic", TOPIC)])).await;
+    let deletion = request_with(request::DELETE_TOPIC_IN_NAMESRV, &[("topic", TOPIC)]);
+    cluster.admin.call(&cluster.running.namesrv, deletion).await.unwrap();
 }
 
 /// Waits until only one broker has the topic, and the Proxy of `client` has seen that.
@@ -89,4 +106,14 @@ async fn a_broker_that_is_closed_for_writes_keeps_its_keys_until_the_topic_is_de
     assert!(codes(&client, "FIFO").await.contains(&Code::InternalServerError));
     cluster.ask(request::DELETE_TOPIC_IN_BROKER, &[("topic", TOPIC)]).await;
     until("its keys have moved", || async { codes(&client, "FIFO").await == [Code::Ok; KEYS] }).await;
+}
+
+#[tokio::test]
+async fn a_layout_is_deleted_with_its_topic() {
+    let (cluster, _client) = in_use("FIFO", "").await;
+    let elsewhere = request_with(request::DELETE_TOPIC_IN_NAMESRV, &[("topic", TOPIC), ("clusterName", "another")]);
+    cluster.admin.call(&cluster.running.namesrv, elsewhere).await.unwrap();
+    assert!(stored_layout(&cluster).await.is_some(), "the topic still has its brokers");
+    delete_topic(&cluster).await;
+    assert_eq!(stored_layout(&cluster).await, None);
 }
