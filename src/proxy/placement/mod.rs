@@ -31,6 +31,10 @@ use layout::Layout;
 /// How long a send waits for the stored layout when the Proxy has one to go on with.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// How long such a send then waits to learn whether a missing broker has deleted the topic. Together with
+/// [`REFRESH_TIMEOUT`] it stays below the second for which the cache waits.
+const DELETION_CHECK_TIMEOUT: Duration = Duration::from_millis(300);
+
 /// A refused send renews a route of this age, so that sends go on soon after their broker is back.
 const ROUTE_AGE_WHILE_AWAY: Duration = Duration::from_millis(200);
 
@@ -91,7 +95,9 @@ async fn update_watched(shared: &Arc<Shared>) {
     for topic in topics {
         match shared.routes.topic(&topic).await {
             Ok(route) => {
-                let deleted = deleted_at(shared, &topic, &masters).await;
+                let layout = shared.placements.layouts.known(&topic).unwrap_or_default();
+                let away: Vec<&str> = layout.away().collect();
+                let deleted = deleted_at(shared, &topic, &masters, &away).await;
                 let _retried_next_time = layout_within(shared, &topic, &route, Duration::ZERO, &deleted).await;
             }
             Err(error) if error.is_absence() => _ = locked(&shared.placements.watched).remove(&topic),
@@ -100,11 +106,11 @@ async fn update_watched(shared: &Arc<Shared>) {
     }
 }
 
-/// The brokers that seem away but are running, and no longer have the topic. They hold nothing to wait for.
-async fn deleted_at(shared: &Shared, topic: &str, masters: &[Master]) -> Vec<String> {
-    let (layout, mut deleted) = (shared.placements.layouts.known(topic).unwrap_or_default(), Vec::new());
+/// Those of the `missing` brokers that are running and no longer have the topic. They hold nothing to wait for.
+async fn deleted_at(shared: &Shared, topic: &str, masters: &[Master], missing: &[&str]) -> Vec<String> {
+    let mut deleted = Vec::new();
     for master in masters {
-        if layout.away().any(|name| name == &*master.name) {
+        if missing.contains(&&*master.name) {
             let answer = shared.brokers.ask_within(master, catalogue::topic_question(topic), SHORT_PATIENCE).await;
             if matches!(answer, Err(Error::Broker { code: response::TOPIC_NOT_EXIST, .. })) {
                 deleted.push(master.name.to_string());
@@ -112,6 +118,24 @@ async fn deleted_at(shared: &Shared, topic: &str, masters: &[Master]) -> Vec<Str
         }
     }
     deleted
+}
+
+/// The same for the brokers that this Proxy is about to count as away. The layout may be that of a deleted topic of the
+/// same name: keys that were placed by it would move, and lose their order, when [`watch`] corrects it.
+async fn newly_deleted(shared: &Shared, topic: &str, route: &Route, stored: &Layout) -> Vec<String> {
+    let known = shared.placements.layouts.known(topic);
+    let patience = if known.is_some() { DELETION_CHECK_TIMEOUT } else { SHORT_PATIENCE };
+    let known = known.unwrap_or_default();
+    let mut missing: Vec<&str> = stored.brokers.keys().chain(known.brokers.keys()).map(String::as_str).collect();
+    missing.retain(|name| known.away().chain(writable(route).map(|(name, _)| name)).all(|other| other != *name));
+    if missing.is_empty() {
+        return Vec::new();
+    }
+    let check = async {
+        let masters = shared.routes.masters(&shared.options.cluster).await.unwrap_or_default();
+        deleted_at(shared, topic, &masters, &missing).await
+    };
+    timeout(patience, check).await.unwrap_or_default()
 }
 
 fn writable(route: &Route) -> impl Iterator<Item = (&str, u16)> {
@@ -138,9 +162,13 @@ async fn update(shared: &Arc<Shared>, topic: &str, route: &Route, deleted: &[Str
         Some(_) => timeout(REFRESH_TIMEOUT, fetch(shared, topic)).await.ok().flatten(),
         None => fetch(shared, topic).await,
     };
+    let mut deleted = deleted.to_vec();
+    if let Some(stored) = &stored {
+        deleted.extend(newly_deleted(shared, topic, route, stored).await);
+    }
     let (known, now) = (layouts.known(topic).unwrap_or_default(), shared.wall());
     let newest = stored.as_ref().filter(|stored| stored.version >= known.version).unwrap_or(&known);
-    let mut layout = newest.without(deleted, now).updated(writable(route), now, absence);
+    let mut layout = newest.without(&deleted, now).updated(writable(route), now, absence);
     match &stored {
         // What was decided without the stored layout must not replace it later.
         None => layout.version = known.version,

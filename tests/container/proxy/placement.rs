@@ -117,3 +117,18 @@ async fn a_layout_is_deleted_with_its_topic() {
     delete_topic(&cluster).await;
     assert_eq!(stored_layout(&cluster).await, None);
 }
+
+#[tokio::test]
+async fn a_topic_that_is_created_again_does_not_wait_for_its_former_brokers() {
+    let (cluster, client) = in_use("FIFO", "").await;
+    let layout = stored_layout(&cluster).await.unwrap();
+    delete_topic(&cluster).await;
+    // Java's NameServer keeps the entry.
+    let entry = request_with(request::PUT_KV_CONFIG, &[("namespace", NAMESPACE), ("key", TOPIC), ("value", &layout)]);
+    cluster.admin.call(&cluster.running.namesrv, entry).await.unwrap();
+    cluster.admin.call(&cluster.brokers[1], update_topic(TOPIC, "FIFO", 3, 6)).await.unwrap();
+    until_one_broker(&cluster, &client).await;
+
+    let started_later = cluster.proxy("").await;
+    assert_eq!(codes(&Client::connect(&started_later, "c").await, "FIFO").await, [Code::Ok; KEYS]);
+}
