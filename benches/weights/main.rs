@@ -10,6 +10,7 @@
 mod harness;
 
 use std::fmt::Write as _;
+use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -38,13 +39,22 @@ struct Arguments {
     bench: bool,
 }
 
+fn is_ready(http_port: u16) -> bool {
+    let mut response = String::new();
+    let exchange = TcpStream::connect(("127.0.0.1", http_port)).and_then(|mut stream| {
+        stream.write_all(b"GET /readyz HTTP/1.0\r\n\r\n")?;
+        stream.read_to_string(&mut response)
+    });
+    exchange.is_ok() && response.split(' ').nth(1) == Some("200")
+}
+
 /// Starts a container with one broker for each weight, and returns how many messages each stored during the flood.
 fn measure(server: &Path, weights: [u32; 2]) -> [f64; 2] {
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let ports = weights.map(|_| free_port());
+    let (ports, http) = (weights.map(|_| free_port()), free_port());
     let mut toml = format!(
         "[container]\nlistenPort = {}\nbindAddress = \"127.0.0.1\"\nserverWorkerThreads = 1\n[namesrv]\nlistenPort = {}\n\
-         kvConfigPath = \"kvConfig.json\"\n",
+         kvConfigPath = \"kvConfig.json\"\n[http]\nlisten = \"127.0.0.1:{http}\"\n",
         free_port(),
         free_port()
     );
@@ -61,11 +71,11 @@ fn measure(server: &Path, weights: [u32; 2]) -> [f64; 2] {
     let mut command = Command::new(server);
     command.args(["run", "-c"]).arg(file).current_dir(&directory).env("RUST_LOG", "warn");
     let mut process = Process::start("container", directory.path(), command);
+    while !is_ready(http) {
+        process.must_run();
+        std::thread::sleep(Duration::from_millis(10));
+    }
     for port in ports {
-        while TcpStream::connect(("127.0.0.1", port)).is_err() {
-            process.must_run();
-            std::thread::sleep(Duration::from_millis(10));
-        }
         // The first sends create the topic.
         flood::run(port, "weights", None, Duration::ZERO);
     }
