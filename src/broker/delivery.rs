@@ -68,8 +68,7 @@ impl Core {
                 break;
             }
             next = unit.offset + 1;
-            let is_discarded = unit.record.as_ref().is_some_and(|record| is_discarded_retry(&self.catalogue, record));
-            if is_discarded || matches!(due, Some(Err(Undelivered::TopicDeleted))) {
+            if matches!(due, Some(Err(Undelivered::Cancelled))) {
                 continue;
             }
             // A message that retention has deleted, or that is no message, cannot be delivered and must not stop the level.
@@ -101,13 +100,13 @@ impl Leadership {
     }
 }
 
-/// Whether a delayed message is a retry that a reset or a deletion has discarded while it waited.
-fn is_discarded_retry(catalogue: &Catalogue, record: &Bytes) -> bool {
-    RecordView::parse(record, BodyCrc::Trust).is_ok_and(|message| {
-        let target = message.property(key::REAL_TOPIC).filter(|topic| topic_name::is_retry(topic));
-        let target = target.and_then(|topic| catalogue.topics.get(topic));
-        target.is_some_and(|(topic, config)| !RetryFilter::of_pull_group(topic, &config.attributes).accepts(&message))
-    })
+/// Whether a message is a retry that a reset or a deletion has discarded while it waited in a delay level or a timer.
+fn is_discarded_retry(catalogue: &Catalogue, target: &str, message: &RecordView<'_>) -> bool {
+    topic_name::is_retry(target)
+        && catalogue
+            .topics
+            .get(target)
+            .is_some_and(|(topic, config)| !RetryFilter::of_pull_group(topic, &config.attributes).accepts(message))
 }
 
 /// A message is not here any more.
@@ -223,8 +222,8 @@ pub(super) fn count_delivery(
 pub(super) enum Undelivered {
     /// The deletion of its topic is not confirmed yet.
     NotYet,
-    /// Its topic was deleted after it was sent.
-    TopicDeleted,
+    /// Its topic was deleted after it was sent, or it is a retry that was discarded.
+    Cancelled,
     /// It is damaged, or names no destination.
     Unreadable,
 }
@@ -235,7 +234,10 @@ pub(super) fn due_message(catalogue: &Catalogue, turn: &Turn, record: &Bytes) ->
     let queue = message.property(key::REAL_QUEUE_ID).and_then(|queue| queue.parse().ok()).map(QueueId);
     let (topic, queue) = message.property(key::REAL_TOPIC).zip(queue).ok_or(Undelivered::Unreadable)?;
     let destination = catalogue.destination(turn, topic, queue, message.physical_offset);
-    let queue = destination.map_err(|_| Undelivered::NotYet)?.ok_or(Undelivered::TopicDeleted)?;
+    let queue = destination.map_err(|_| Undelivered::NotYet)?.ok_or(Undelivered::Cancelled)?;
+    if is_discarded_retry(catalogue, topic, &message) {
+        return Err(Undelivered::Cancelled);
+    }
     // A store of Java's may have come from a cluster of another name.
     let is_of_pop = topic.starts_with(topic_name::REVIVE_LOG_PREFIX);
     Ok(NewMessage {

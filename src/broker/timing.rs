@@ -137,10 +137,10 @@ fn timer_message(catalogue: &Catalogue, turn: &Turn, timer: &DueTimer) -> Result
     let mut message = match due_message(catalogue, turn, &timer.record) {
         Ok(message) if is_allowed(&message.topic) => message,
         // A recall stays in force until its slot is over, whatever happens to its topic.
-        Err(Undelivered::TopicDeleted) if timer.waits_on && record.property(key::TIMER_DEL_UNIQKEY).is_some() => {
+        Err(Undelivered::Cancelled) if timer.waits_on && record.property(key::TIMER_DEL_UNIQKEY).is_some() => {
             NewMessage::of_record(&record, &timer.record)
         }
-        Err(reason @ (Undelivered::NotYet | Undelivered::TopicDeleted)) => return Err(reason),
+        Err(reason @ (Undelivered::NotYet | Undelivered::Cancelled)) => return Err(reason),
         Ok(_) | Err(Undelivered::Unreadable) => {
             tracing::warn!(broker = %turn.identity, position = %record.physical_offset, "a timer names no topic to go to");
             return Err(Undelivered::Unreadable);

@@ -116,6 +116,26 @@ fn retention_does_not_copy_a_deleted_message_past_its_tombstone() {
 }
 
 #[test]
+fn a_retry_that_was_copied_forward_as_a_timer_can_still_be_discarded() {
+    for (discards, expected) in [(false, "a"), (true, "")] {
+        let mut bench = bench("");
+        send(&mut bench, "t", "a", &[]);
+        // Level 6 waits for two minutes.
+        let retry = [("offset", "0"), ("group", "g"), ("delayLevel", "6"), ("maxReconsumeTimes", "16")];
+        assert_eq!(bench.ask(request::CONSUMER_SEND_MSG_BACK, &retry, "").code, 0);
+        // Unless cleaning is forced, a delay level alone does not make retention wait for copies.
+        send(&mut bench, "t", "b", &[(key::TIMER_DELAY_SEC, "95")]);
+        expire_first_file(&mut bench);
+        if discards {
+            let group = [("groupName", "g"), ("cleanOffset", "true")];
+            assert_eq!(bench.ask(request::DELETE_SUBSCRIPTIONGROUP, &group, "").code, 0);
+        }
+        wait(&mut bench, 35);
+        assert_eq!(bodies(&bench, "%RETRY%g"), expected);
+    }
+}
+
+#[test]
 fn a_deletion_covers_the_rest_of_its_turn_and_is_answered_after_the_fsync() {
     let mut bench = bench("flushDiskType = \"SYNC_FLUSH\"");
     let half = send_waiting(&mut bench, "abc");
