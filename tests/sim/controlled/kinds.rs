@@ -128,7 +128,8 @@ fn run(seed: u64) -> (usize, u64) {
 #[test]
 fn kinds_under_controllers() {
     let number = |name| std::env::var(name).ok().and_then(|number| number.parse().ok());
-    let seeds = number("SIM_SEED").map_or(0..number("SIM_SEEDS").unwrap_or(SEEDS), |seed| seed..seed + 1);
+    let from = number("SIM_FROM").unwrap_or(0);
+    let seeds = number("SIM_SEED").map_or(from..from + number("SIM_SEEDS").unwrap_or(SEEDS), |seed| seed..seed + 1);
     let (came, checks) = seeds.map(run).fold((0, 0), |sum, met| (sum.0 + met.0, sum.1 + met.1));
     println!("{came} messages came, {checks} checks");
     assert!(came > 0 && checks > 0);

@@ -22,7 +22,8 @@ const FAULTY_STEPS: usize = 600;
 /// Runs the seeds that are asked for, or the `usual` number of them.
 pub fn run_seeds(usual: u64, run: impl Fn(u64) -> Result<Consumers, String>) {
     let number = |name| std::env::var(name).ok().and_then(|number| number.parse().ok());
-    let seeds = number("SIM_SEED").map_or(0..number("SIM_SEEDS").unwrap_or(usual), |seed| seed..seed + 1);
+    let from = number("SIM_FROM").unwrap_or(0);
+    let seeds = number("SIM_SEED").map_or(from..from + number("SIM_SEEDS").unwrap_or(usual), |seed| seed..seed + 1);
     let (mut finished, mut again, mut failed) = (0, 0, Vec::new());
     for seed in seeds {
         match run(seed) {

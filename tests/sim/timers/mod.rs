@@ -317,5 +317,6 @@ fn run(seed: u64) {
 #[test]
 fn timers_of_a_master_come_once() {
     let number = |name| std::env::var(name).ok().and_then(|number| number.parse().ok());
-    number("SIM_SEED").map_or(0..number("SIM_SEEDS").unwrap_or(15), |seed| seed..seed + 1).for_each(run);
+    let from = number("SIM_FROM").unwrap_or(0);
+    number("SIM_SEED").map_or(from..from + number("SIM_SEEDS").unwrap_or(15), |seed| seed..seed + 1).for_each(run);
 }
