@@ -224,6 +224,8 @@ impl Core {
             .flat_map(|wheel| wheel.of_topics(self.catalogue.topics.names()))
             .take(TOPICS_SHOWN_MAX)
             .collect();
+        let mut transactions = self.transactions.counts();
+        transactions.retain(|(topic, _)| topic.as_ref().is_none_or(|topic| self.catalogue.topics.get(topic).is_some()));
         let snapshot = Snapshot {
             identity: self.turn.identity.clone(),
             role: self.turn.role,
@@ -239,7 +241,7 @@ impl Core {
             groups: self.catalogue.groups.len(),
             incoming: incoming_of_others(&self.catalogue, &self.stats),
             outgoing: outgoing_of_others(&self.consumption, &self.stats).into_iter().collect(),
-            transactions: self.transactions.counts(),
+            transactions,
             producers: producers(self.clients.producers.iter().map(|(_, members)| members)),
             consumers: Vec::new(),
             lags: Vec::new(),

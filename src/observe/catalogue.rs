@@ -371,7 +371,7 @@ Three containers were watched: b found its port taken, a lost its slave, the con
   (`mqadmin deleteSubGroup -r true`). Messages that a group is to try again are under its retry topic, with `is_retry="true"`. A group that broadcasts keeps
   its offsets to itself and has no lag.
 - **Counters** begin at 0 with their topic, or with the group that subscribes to it, and go back only when their broker starts again. A topic that is created by its
-  first message begins with that, and one that is deleted and made again begins anew.
+  first message begins with that, and one that is deleted and made again begins anew. Only the timer series of a re-created topic continue from their earlier values.
 - **How busy a broker is**: what changes its state is done by one task, on one core at a time. `rate(mqcontainer_stage_seconds_sum{stage="turn"}[1m])` is
   the share of a core that it needs. Near 1 the broker takes no more, however many cores are idle: give some of its topics to another broker of the process.
 - 1,000 topics and 2,000 pairs of topic and group of a broker have series of their own: when there are more, those whose messages the log holds when the broker

@@ -79,6 +79,7 @@ impl Core {
     /// Whatever there is of it but its queues, and what groups have consumed of them.
     pub(in crate::broker) fn forget_settings(&mut self, topic: &Arc<str>, actions: &mut Vec<Action>) {
         self.stats.remove_topic(topic);
+        self.transactions.reset_counts(topic);
         self.pops.topic_gone(topic);
         self.lite.forget_topic(topic);
         for pull in self.consumption.pending_pulls.release_all(Some(topic)) {

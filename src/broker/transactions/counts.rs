@@ -46,6 +46,13 @@ impl TopicCounts {
         }
     }
 
+    /// Restarts the counters of a deleted topic. Its half messages stay counted until they leave the table.
+    pub(super) fn reset(&mut self, topic: &str) {
+        if let Some(counts) = self.topics.get_mut(topic) {
+            *counts = Counts { open: counts.open, ..Counts::default() };
+        }
+    }
+
     pub(super) fn close_all(&mut self) {
         self.topics.values_mut().chain(&mut self.others).for_each(|counts| counts.open = 0);
     }

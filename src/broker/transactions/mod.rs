@@ -305,6 +305,11 @@ impl Transactions {
     pub fn counts(&self) -> Vec<(Option<Arc<str>>, Counts)> {
         self.table.counts.all()
     }
+
+    /// Restarts the counters of a deleted topic.
+    pub fn reset_counts(&mut self, topic: &str) {
+        self.table.counts.reset(topic);
+    }
 }
 
 /// Given a topic, a queue and the position of a half message: the queue for its commit, none if the topic was deleted since, or an error while that is

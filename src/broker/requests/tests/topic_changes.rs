@@ -57,6 +57,22 @@ fn a_commit_reaches_a_queue_that_is_still_read() {
 }
 
 #[test]
+fn transaction_metrics_end_with_their_topic() {
+    let mut bench = bench("");
+    let half = prepare(&mut bench, "a", &[]);
+    assert_eq!(end(&mut bench, &half, COMMIT), 0);
+    let commits = |bench: &mut Bench| -> Vec<u64> {
+        bench.snapshot().transactions.iter().map(|(_, counts)| counts.commits.iter().sum()).collect()
+    };
+    assert_eq!(commits(&mut bench), [1]);
+    let id = bench.send(deletion());
+    assert_eq!(bench.answer(id).unwrap().code, 0);
+    assert!(commits(&mut bench).is_empty());
+    bench.create_topic("t");
+    assert_eq!(commits(&mut bench), [0]);
+}
+
+#[test]
 fn a_recreated_topic_gets_nothing_that_waited_for_its_predecessor() {
     let promoted: fn(Bench) -> Bench = |master| {
         let mut slave = slave_of(&master);
