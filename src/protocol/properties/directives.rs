@@ -26,7 +26,7 @@ impl<'p> Directives<'p> {
     pub const OF_BROKERS: [&'static str; 4] = [key::POP_CK, key::MSG_REGION, key::TRACE_SWITCH, key::CLUSTER];
 
     /// What a message collects on its way to a consumer. It describes that delivery, and is stale when the message is sent again.
-    pub const OF_DELIVERIES: [&'static str; 20] = [
+    pub const OF_DELIVERIES: [&'static str; 19] = [
         key::REAL_TOPIC,
         key::REAL_QUEUE_ID,
         key::TIMER_OUT_MS,
@@ -46,7 +46,6 @@ impl<'p> Directives<'p> {
         key::MIN_OFFSET,
         key::MAX_OFFSET,
         key::CONSUME_START_TIMESTAMP,
-        key::CRC32,
     ];
 
     /// Reads them.
