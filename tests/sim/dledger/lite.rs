@@ -76,6 +76,13 @@ fn lite_seeds_of_a_group() {
     run_seeds(SEEDS, run);
 }
 
+/// A former leader has an offset that never reached the log. The next leader lets the lite topic expire, a send creates
+/// it again, and the former leader is elected again.
+#[test]
+fn an_unlogged_offset_does_not_outlive_its_lite_topic() {
+    assert_eq!(run(100_019, None).err(), None);
+}
+
 #[test]
 fn lite_mistakes_of_a_group_are_caught() {
     catch(Mistake::ReplicaExpires, run);

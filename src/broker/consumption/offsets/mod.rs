@@ -22,6 +22,8 @@ use crate::broker::changes::Changes;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::lite;
+use crate::protocol::topic_name::{LITE_JOURNAL, LITE_JOURNAL_GROUP};
+use crate::store::LITE_DELETIONS;
 
 pub use file::{table_from_file, table_to_file};
 
@@ -350,6 +352,12 @@ impl ConsumerOffsets {
             taken += key.topic.len() + key.group.len() + NUMBERS;
             table.entry(key).or_default().insert(queue, offset.unwrap_or(GONE));
         }
+        // A member may apply this record to a copy that reflects later deletions; see `apply`.
+        if table.keys().any(|key| lite::split(&key.topic).is_some()) {
+            let key = TopicGroup::key(LITE_JOURNAL, LITE_JOURNAL_GROUP);
+            let count = self.committed(&key, LITE_DELETIONS).unwrap_or(GONE);
+            table.entry(key).or_default().insert(LITE_DELETIONS, count);
+        }
         table
     }
 
@@ -360,9 +368,17 @@ impl ConsumerOffsets {
         }
     }
 
-    /// The log says so.
+    /// Merges a record of the log into the table.
+    ///
+    /// The result reflects only the deletions of lite topics that both reflect, so a record can lower
+    /// [`ConsumerOffsets::lite_deletions`] but never raise it: this table may hold offsets that the record's writer
+    /// never had, and therefore never logged as deleted.
     pub fn apply(&mut self, table: OffsetTable) {
-        for (key, queues) in table {
+        for (key, mut queues) in table {
+            if *key.topic == *LITE_JOURNAL && *key.group == *LITE_JOURNAL_GROUP {
+                let reflected = self.committed(&key, LITE_DELETIONS).unwrap_or(GONE);
+                queues.entry(LITE_DELETIONS).and_modify(|count| *count = reflected.min(*count));
+            }
             let own = self.committed.entry(key.clone()).or_default();
             own.extend(queues);
             own.retain(|_, offset| *offset != GONE);

@@ -183,7 +183,6 @@ fn a_member_has_what_its_leader_has_and_nothing_else() {
 
 #[test]
 fn offsets_of_lite_topics_do_not_outlive_their_deletion_in_a_copy() {
-    use crate::protocol::topic_name::{LITE_JOURNAL, LITE_JOURNAL_GROUP};
     let table = |topic, group, offset| {
         let mut offsets = ConsumerOffsets::default();
         offsets.commit(Millis(1), topic, group, QUEUE, QueueOffset(offset));
@@ -195,4 +194,28 @@ fn offsets_of_lite_topics_do_not_outlive_their_deletion_in_a_copy() {
     assert_eq!(copy.committed, master().committed);
     assert_eq!(master().raise(Millis(2), slave(), |_| true), 0);
     assert_eq!(ConsumerOffsets::default().raise(Millis(2), slave(), |_| true), 1);
+}
+
+#[test]
+fn a_record_does_not_hide_a_deletion_from_a_member_with_an_unlogged_lite_offset() {
+    let (mut former, mut leader) = (ConsumerOffsets::default(), ConsumerOffsets::default());
+    former.commit(Millis(1), "%LMQ%$t$a", "g", QUEUE, QueueOffset(3));
+    leader.log_changes(true);
+    leader.commit(Millis(2), LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS, QueueOffset(1));
+    former.apply(leader.take_unlogged(usize::MAX));
+    assert_eq!(former.lite_deletions(), QueueOffset(0));
+}
+
+#[test]
+fn a_lite_offset_that_was_logged_before_a_deletion_makes_a_newer_copy_replay_it() {
+    let mut leader = ConsumerOffsets::default();
+    leader.log_changes(true);
+    leader.commit(Millis(1), "%LMQ%$t$a", "g", QUEUE, QueueOffset(3));
+    let record = leader.take_unlogged(usize::MAX);
+    leader.retain(Millis(2), |_| false);
+    leader.commit(Millis(2), LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS, QueueOffset(1));
+    let mut member = copy(&leader);
+    assert_eq!(member.lite_deletions(), QueueOffset(1));
+    member.apply(record);
+    assert_eq!(member.lite_deletions(), QueueOffset(0));
 }
