@@ -14,13 +14,14 @@ const COVERING_SEEDS: u64 = 500;
 const BUG_SEEDS: u64 = 40;
 
 /// What does harm in few worlds is looked for from the first of them on.
-const KNOWN_FROM: [(Bug, u64); 6] = [
+const KNOWN_FROM: [(Bug, u64); 7] = [
     (Bug::IgnoreDisk, 12),
     (Bug::AnswerBeforeCommit, 21),
-    (Bug::SkipEnds, 95),
-    (Bug::CountFromZero, 28),
-    (Bug::VoteInDoubt, 36),
-    (Bug::TrustWallClock, 52),
+    (Bug::SkipEnds, 126),
+    (Bug::CountFromZero, 147),
+    (Bug::VoteInDoubt, 49),
+    (Bug::TrustWallClock, 91),
+    (Bug::DecideFirst, 104),
 ];
 
 /// Seeds that once failed, each for a mistake that is mended: 196 and 1231, queues that were deleted, made anew in memory and trusted after the next crash;
