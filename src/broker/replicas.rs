@@ -64,8 +64,7 @@ impl Replicas {
     pub(super) fn came(&mut self, replica: Replica) {
         if self.left.remove(&replica).is_none()
             && let Replica::Host(_) = replica
-            && let Some(gone) =
-                self.left.iter().map(|(known, _)| *known).find(|known| matches!(known, Replica::Host(_)))
+            && let Some(gone) = self.left.keys().copied().find(|known| matches!(known, Replica::Host(_)))
         {
             self.left.remove(&gone);
         }

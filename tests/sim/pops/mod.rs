@@ -61,7 +61,7 @@ fn run(seed: u64, mistake: Option<Mistake>) -> Result<Consumers, String> {
     let sends = (0..MESSAGES).map(|_| consumers.send()).map(|(command, purpose)| (broker.hear(command), purpose));
     let mut asked: BTreeMap<_, Purpose> = sends.collect();
     // The messages themselves are on disk. After a minute the consume queues are too, so a restart finds them cold.
-    broker.pass(if seed % 2 == 0 { 20_000 } else { 70_000 });
+    broker.pass(if seed.is_multiple_of(2) { 20_000 } else { 70_000 });
     for step in 0..3 * FAULTY_STEPS {
         for (id, answer) in broker.replies.drain(..) {
             consumers.answered(asked.remove(&id).unwrap(), &answer, broker.now.wall)?;
