@@ -61,7 +61,7 @@ fn stale_delays(turn: &Turn, header: &SendRequest<'_>, given: &str) -> &'static 
     }
 }
 
-/// Whether `TRAN_MSG` is left from the committed transaction of another producer group; older brokers do not remove it. A half message that was read
+/// Whether `TRAN_MSG` is left from the committed transaction of another producer group. A half message that was read
 /// from a system topic is not committed, and still names its destination.
 fn is_committed_elsewhere(header: &SendRequest<'_>, given: &str) -> bool {
     let has = |name| properties::get(given, name).is_some();

@@ -113,9 +113,8 @@ impl Pending {
     /// What consumers get of the half message that lies `at`.
     pub(super) fn committed(self, at: PhysicalOffset) -> NewMessage {
         let sys_flag = sys_flag::with_transaction(self.message.sys_flag, sys_flag::TRANSACTION_COMMIT);
-        // As in Java: with this property, a consumer that forwards the message would begin another transaction.
-        let properties = edited(&self.message.properties, &[key::TRANSACTION_PREPARED], &[]);
-        NewMessage { sys_flag, prepared_transaction_offset: at, properties, ..self.message }
+        // TRAN_MSG stays, as in Java's record: clients derive the transaction id and the message type from it.
+        NewMessage { sys_flag, prepared_transaction_offset: at, ..self.message }
     }
 }
 

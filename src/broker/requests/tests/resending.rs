@@ -61,19 +61,13 @@ fn a_timer_that_an_acting_slave_forwards_does_not_wait_again() {
 
 #[test]
 fn a_committed_message_is_forwarded_as_an_ordinary_one() {
-    // Older brokers leave TRAN_MSG in a committed message. A producer of the same group that sets it begins a transaction.
-    let flagged = [(key::TRANSACTION_PREPARED, "true")];
-    for (from, group, changes, expected) in [
-        ("t", "p", &[][..], "again"),
-        ("t", "relay", &flagged, "again"),
-        ("t", "p", &flagged, ""),
-        (TRANSACTION_HALF, "relay", &[], ""),
-    ] {
+    // A committed message keeps TRAN_MSG. From the same producer group, it cannot be told from a new transaction.
+    for (from, group, expected) in [("t", "relay", "again"), ("t", "p", ""), (TRANSACTION_HALF, "relay", "")] {
         let mut bench = bench("");
         let half = prepare(&mut bench, "a", &[]);
         assert_eq!(end(&mut bench, &half, COMMIT), 0);
-        forward(&mut bench, from, group, changes);
-        assert_eq!(bodies(&bench, "u"), expected, "from {from} by {group} with {changes:?}");
+        forward(&mut bench, from, group, &[]);
+        assert_eq!(bodies(&bench, "u"), expected, "from {from} by {group}");
     }
 }
 
