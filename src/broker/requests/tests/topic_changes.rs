@@ -94,7 +94,7 @@ fn a_recreated_topic_gets_nothing_that_waited_for_its_predecessor() {
         assert_eq!(ids(&asked(&mut bench, ROUND)), "z", "{name}");
         assert_eq!([&old, &new].map(|half| end(&mut bench, half, COMMIT)), [604, 0], "{name}");
         assert_eq!(bodies(&bench, "t"), "xyz", "{name}");
-        assert_eq!(bench.snapshot().transactions[0].1.open, 0, "{name}");
+        assert_eq!(bench.machine.core.transactions.counts()[0].1.open, 0, "{name}");
     }
 }
 
