@@ -386,15 +386,15 @@ Three containers were watched: b found its port taken, a lost its slave, the con
 Series are recorded through the `metrics` crate and rendered by `metrics-exporter-prometheus`. A broker only counts in plain integers. A scrape copies them into
 short-lived recorders, a slice of one family at a time, and streams the text, so its memory does not grow with the size of the response.
 
-`cargo bench --bench scale -- --parts scrapes --rounds 30 --seconds 1 --warmup 0.3`, medians, on 2 cores of an AMD EPYC that were busy with other work too:
+`cargo bench --bench scale -- --parts scrapes --rounds 3 --seconds 1 --warmup 0.3`, medians, on 2 cores of an AMD EPYC:
 
 | | without a page | while pages are made |
 |---|---|---|
-| longest of 2,000 sends in a second to 2,000 topics | 25.2 ms | 27.9 ms |
-| CPU of one of them | 54.5 us | 58.7 us |
-| memory of 100 brokers with 600 topics each | 180 MiB | 203 MiB |
+| longest of 2,000 sends in a second to 2,000 topics | 1.1 ms | 1.3 ms |
+| CPU of one of them | 84.7 us | 99.8 us |
+| memory of 100 brokers with 600 topics each | 209 MiB | 217 MiB |
 
-The page of those 100 brokers has 129 MiB, and 3.2 MiB when it is packed, as Prometheus asks for it.
+The page of those 100 brokers has 129 MiB, and 3.2 MiB when it is packed, as Prometheus asks for it. The compressed response takes 3.5 s.
 
 ## All series
 
