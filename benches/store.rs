@@ -4,7 +4,7 @@
 
 #![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "a measurement reads the clock")]
 
-#[path = "../examples/support/mod.rs"]
+#[path = "../tests/support/mod.rs"]
 mod support;
 
 use std::path::Path;

@@ -19,7 +19,7 @@ pub mod figures;
 pub mod flood;
 pub mod generator;
 pub mod machine;
-#[path = "../../examples/support/ports.rs"]
+#[path = "../../tests/support/ports.rs"]
 pub mod ports;
 pub mod process;
 pub mod replicated;

@@ -22,7 +22,7 @@ mod idle;
 mod light;
 mod load;
 mod server;
-#[path = "../../examples/support/mod.rs"]
+#[path = "../../tests/support/mod.rs"]
 mod support;
 
 use std::fmt::Write as _;

@@ -5,8 +5,6 @@
 
 pub mod ports;
 pub mod process;
-pub mod store;
-pub mod tls;
 
 use std::error::Error;
 use std::net::SocketAddr;

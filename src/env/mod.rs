@@ -3,7 +3,7 @@
 //! ```text
 //! pure machines  --jobs, actions-->  shells  --env-->  kernel
 //!                                      ^
-//!                    tests/sim replaces env, never the machines
+//!                    tests/simulation/brokers replaces env, never the machines
 //! ```
 //!
 //! Everything here can be replaced: [`Clock`], [`Disk`] and [`Entropy`] are traits; [`IoPool`] and [`Tasks`] run closures

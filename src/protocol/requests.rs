@@ -1,7 +1,7 @@
 //! What is served here: by port and code, what a request competes with, and what its server needs for it.
 //!
 //! Admission takes lanes from here, and a broker that joins its group, copies another one or does not lead refuses what [`Needs`] more than it
-//! has. A new request is a line here and one in its port's handler; `tests/container/requests.rs` sends every code to every port and finds
+//! has. A new request is a line here and one in its port's handler; `tests/integration/container/requests.rs` sends every code to every port and finds
 //! out who forgot either. A code without a line is answered with `REQUEST_CODE_NOT_SUPPORTED`, in Java's words.
 
 use super::codes::own;

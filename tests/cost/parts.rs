@@ -12,8 +12,8 @@ use mqcontainer::protocol::frame;
 use mqcontainer::protocol::ids::{Millis, Now, QueueId, QueueOffset};
 use mqcontainer::store::{Append, NewMessage, Patience, Progress, ReadRequest, Store};
 
-use super::support;
-use super::{BODY_BYTES, PROPERTIES, ROUNDS, TOPIC, WARM_UP};
+use crate::support;
+use crate::{BODY_BYTES, PROPERTIES, ROUNDS, TOPIC, WARM_UP};
 
 const QUEUES: usize = 8;
 const PULL: usize = 32;

@@ -16,8 +16,8 @@ use mqcontainer::protocol::ids::Now;
 use mqcontainer::remoting::{ConnectionId, Unbuilt};
 use mqcontainer::store::{Job, Progress};
 
-use super::parts::{Part, count, spent};
-use super::{BODY_BYTES, PROPERTIES, ROUNDS, TOPIC, support};
+use crate::parts::{Part, count, spent};
+use crate::{BODY_BYTES, PROPERTIES, ROUNDS, TOPIC, support};
 
 /// Messages of one turn.
 const MESSAGES: usize = 64;

@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::ports;
 use crate::run::{Killed, jvm, tail};
+use crate::support::ports;
 use crate::toolchain::Java;
 
 /// Short levels, so that retries and delays end soon; the last is long enough to kill a broker meanwhile. As an option the clients

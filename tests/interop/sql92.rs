@@ -5,7 +5,7 @@ use std::fs;
 use mqcontainer::protocol::properties;
 use mqcontainer::protocol::sql92::{Filter, Incomparable};
 
-use crate::chance::Chance;
+use crate::support::chance::Chance;
 use crate::{run, server, toolchain};
 
 /// Expressions, each with the properties of one message. `SQL92_SEED` and `SQL92_CASES` ask for others.

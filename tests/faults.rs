@@ -1,0 +1,21 @@
+//! Fault injection against real processes: kill -9, network partitions, full disks and misbehaving clients.
+
+#![allow(clippy::disallowed_methods, reason = "tests use real files, sockets, clocks and processes")]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a panic fails the test, in shared code too")]
+
+mod support;
+
+mod faults {
+    pub mod cluster;
+    pub mod crash;
+    pub mod hostile;
+
+    // Code that several of the suites above share.
+    pub mod disk;
+    pub mod draws;
+    pub mod journal;
+    pub mod load;
+    pub mod world;
+}
+
+use faults::*;

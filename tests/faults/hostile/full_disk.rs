@@ -1,0 +1,127 @@
+//! Log and data on one disk that fills: consumers read on throughout, and producers are served again when there is room.
+
+use std::cell::Cell;
+use std::convert::Infallible;
+use std::process::Command;
+
+use mqcontainer::protocol::ids::QueueOffset;
+
+use crate::hostile::pipes::flood;
+use crate::hostile::small::Small;
+use crate::support::process::Process;
+use crate::support::{Outcome, PATIENT, Peer, get, until};
+use crate::{disk, world};
+
+const TOPIC: &str = "T";
+/// Messages that consumers read again and again: as many as one answer holds.
+const READ: usize = 32;
+/// Messages of [`BODY_BYTES`] that are sent between two floods of the log, so that both have their part in filling the disk.
+const SENT: usize = 40;
+const BODY_BYTES: usize = 64 << 10;
+
+/// All that is there stays: what consumers read is the oldest.
+const DEFAULTS: &str = "cleanFileForciblyEnable = false\ncleanResourceInterval = 500\n";
+
+#[test]
+fn log_and_data_fill_one_disk() -> Outcome<()> {
+    world::of_its_own("faults::hostile::full_disk::log_and_data_fill_one_disk", || {
+        assert!(Command::new("ip").args(["link", "set", "lo", "up"]).status()?.success());
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        runtime.block_on(fill_and_make_room())
+    })
+}
+
+#[tokio::test]
+async fn a_log_that_is_deleted_gives_its_space_back_although_nothing_is_logged() -> Outcome<()> {
+    let folder = tempfile::tempdir()?;
+    let log = folder.path().canonicalize()?.join("mq.log");
+    let small = Small::new(&format!("file = {log:?}\n"), "")?;
+    let process = Process::start(&mut small.command("", "error"))?;
+    let is_open = || {
+        let descriptors = std::fs::read_dir(format!("/proc/{}/fd", process.pid())).into_iter().flatten().flatten();
+        descriptors.flat_map(|entry| std::fs::read_link(entry.path())).any(|file| file.parent() == log.parent())
+    };
+    assert!(is_open());
+    std::fs::remove_file(&log)?;
+    until("the file is closed", || async { !is_open() }).await;
+    process.stop()
+}
+
+async fn fill_and_make_room() -> Outcome<()> {
+    let small = on_a_disk_of_its_own()?;
+    let process = Process::start(&mut small.command("", "debug"))?;
+    let (peer, broker) = (Peer::new(), &small.brokers[0]);
+    let oldest: Vec<String> = (0..READ).map(|number| number.to_string()).collect();
+    for body in &oldest {
+        peer.send(broker, TOPIC, body).await?;
+    }
+    let rounds = Cell::new(0);
+    let story = async {
+        let (accepted, refused) = fill(&small, &peer).await?;
+        assert!(refused.contains("disk"), "{refused}");
+        let before = rounds.get();
+        until("consumers read on", || async { rounds.get() > before + 100 }).await;
+        assert_eq!(get(small.http, "/livez").await?.0, 200);
+
+        // In case a page has come free, and the log has said there what it lacked.
+        flood(&small).await?;
+        std::fs::remove_file(small.file("logs/mq.log"))?;
+        until("messages are taken again", || async { peer.send(broker, TOPIC, "after").await.is_ok() }).await;
+        until("the log says what it lacks", || async {
+            small.read("logs/mq.log").is_ok_and(|log| log.contains("lines are missing here"))
+        })
+        .await;
+        let end = QueueOffset(i64::try_from(READ + accepted)?);
+        until("it follows what was accepted", || async {
+            peer.pull(broker, TOPIC, end).await.is_ok_and(|read| read == ["after"])
+        })
+        .await;
+        Outcome::Ok(())
+    };
+    tokio::select! {
+        never = read_on(broker, &oldest, &rounds) => match never? {},
+        told = story => told?,
+    }
+    process.stop()
+}
+
+/// Its configuration, its log and its stores are there, and nothing else.
+fn on_a_disk_of_its_own() -> Outcome<Small> {
+    let small = Small::new("file = \"FOLDER/logs/mq.log\"\n", &[DEFAULTS, PATIENT].concat())?;
+    let text = small.read("container.toml")?.replace("FOLDER", &small.file("").display().to_string());
+    disk::mount(&small.file(""), "100m")?;
+    std::fs::write(small.file("container.toml"), text)?;
+    Ok(small)
+}
+
+/// Sends messages and makes the program log until neither has room; returns how many messages were accepted, and the last refusal.
+async fn fill(small: &Small, peer: &Peer) -> Outcome<(usize, String)> {
+    let (body, mut accepted) = ("x".repeat(BODY_BYTES), 0);
+    loop {
+        let was_full = rustix::fs::statvfs(small.file(""))?.f_bavail == 0;
+        flood(small).await?;
+        for _ in 0..SENT {
+            match peer.send(&small.brokers[0], TOPIC, &body).await {
+                Ok(_) => accepted += 1,
+                Err(refusal) if was_full => {
+                    println!("{accepted} messages of {BODY_BYTES} bytes were accepted");
+                    assert!(accepted > 0);
+                    return Ok((accepted, refusal.to_string()));
+                }
+                Err(_) => {}
+            }
+        }
+    }
+}
+
+/// Reads the oldest messages again and again; ends when they are not given.
+async fn read_on(broker: &str, oldest: &[String], rounds: &Cell<usize>) -> Outcome<Infallible> {
+    let peer = Peer::new();
+    loop {
+        let read = peer.pull(broker, TOPIC, QueueOffset(0)).await?;
+        if !read.is_empty() && read != oldest {
+            return Err(format!("consumers got {} messages", read.len()).into());
+        }
+        rounds.set(rounds.get() + usize::from(!read.is_empty()));
+    }
+}

@@ -1,0 +1,23 @@
+//! Integration tests: the servers, the load generator and the examples, with real sockets and real files.
+
+#![allow(clippy::disallowed_methods, reason = "tests use real files, sockets, clocks and processes")]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a panic fails the test, in shared code too")]
+
+mod support;
+
+mod integration {
+    pub mod container;
+    pub mod dledger;
+    pub mod examples;
+    pub mod load_generator;
+    pub mod namesrv;
+    pub mod remoting;
+    pub mod store_compatibility;
+    pub mod wire_format;
+
+    // Code that several of the suites above share.
+    pub mod application;
+    pub mod child;
+}
+
+use integration::*;

@@ -1,0 +1,32 @@
+//! A container as operators and neighbours see it: real ports, real files, everything in one process.
+
+mod acting;
+mod admin;
+mod alerts;
+mod clock;
+mod containment;
+mod controlled;
+mod controllers;
+mod copies;
+mod dledger;
+mod faulty;
+mod fleet;
+mod folders;
+mod group;
+mod metrics;
+mod operators;
+mod pages;
+mod pops;
+mod proxy;
+mod proxy_ports;
+mod quiet;
+mod ready;
+mod requests;
+mod rivals;
+mod rules;
+mod shutdown;
+mod slaves;
+mod tables;
+mod titles;
+mod transactions;
+mod waiting;

@@ -1,0 +1,43 @@
+//! Every port serves what the table of requests says (`protocol/requests.rs`), and nothing else.
+
+use mqcontainer::protocol::codes::{request_name, response};
+use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::requests::Port;
+
+use crate::support::{Outcome, Peer, Running, broker_table, free_port};
+
+/// No code is greater, the program's own included.
+const CODE_MAX: i32 = 1_000_000;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn ports_serve_what_the_table_says() -> Outcome<()> {
+    let port = free_port();
+    let running = Running::start(&broker_table("a", port)).await?;
+    let address = [format!("127.0.0.1:{}", free_port())];
+    let controller = crate::container::controllers::start(tempfile::tempdir()?, &address, 0).await?;
+    let peer = Peer::new();
+    let ports = [
+        (Port::Broker, format!("127.0.0.1:{port}")),
+        (Port::Broker, format!("127.0.0.1:{}", port - 2)),
+        (Port::NameServer, running.namesrv.clone()),
+        (Port::Container, running.admin.clone()),
+        (Port::Controller, address[0].clone()),
+    ];
+    let is_served = |code: i32| ports.iter().any(|(port, _)| port.terms(code).is_some());
+    let codes: Vec<i32> = (0..=CODE_MAX).filter(|code| request_name(*code).is_some() || is_served(*code)).collect();
+    let mut wrong = Vec::new();
+    for (port, address) in &ports {
+        for code in &codes {
+            // Without header and body most are refused for that, which only who serves them does.
+            let answer = peer.ask(address, Command { code: *code, ..Command::default() }).await?;
+            let is_served = answer.code != response::REQUEST_CODE_NOT_SUPPORTED;
+            if is_served != port.terms(*code).is_some() {
+                wrong.push(format!("{port:?} {code}: {:?}", answer.remark));
+            }
+        }
+    }
+    assert_eq!(wrong, [""; 0], "has a line in the table and no handler, or the other way round");
+    running.stop().await;
+    controller.stop().await;
+    Ok(())
+}

@@ -1,0 +1,104 @@
+//! Starting and stopping: in order, and nothing is lost.
+
+use std::collections::BTreeSet;
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mqcontainer::container::State;
+use mqcontainer::env::Env;
+
+use crate::child::Child;
+use crate::container::clock::Hasty;
+use crate::container::faulty::{Faults, FaultyDisk};
+use crate::support::{Outcome, Peer, Running, broker_table, free_port, until};
+
+#[tokio::test]
+async fn the_number_of_threads_does_not_depend_on_the_number_of_brokers() -> Outcome<()> {
+    // Other tests of this binary start threads too, so the containers run in processes of their own.
+    let (mut one, mut eight) = (Child::start(1)?, Child::start(8)?);
+    for child in [&mut one, &mut eight] {
+        child.wait_until_ready()?;
+    }
+    let threads = |child: &Child| std::fs::read_dir(format!("/proc/{}/task", child.id())).unwrap().count();
+    // A start reads with threads that end after it.
+    until("both have as many threads", || async { threads(&one) == threads(&eight) }).await;
+    for child in [one, eight] {
+        assert_eq!(child.stop()?.code(), Some(0));
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_was_acknowledged_is_there_after_a_stop() -> Outcome<()> {
+    let (a, b) = (free_port(), free_port());
+    let tables = broker_table("a", a) + &broker_table("b", b);
+    let running = Running::start(&tables).await?;
+    let peer = Peer::new();
+    for port in [a, b] {
+        peer.send(&format!("127.0.0.1:{port}"), "T", "first").await?;
+    }
+    let mut senders = Vec::new();
+    for port in [a, b] {
+        senders.push(tokio::spawn(async move {
+            let peer = Peer::new();
+            let mut acknowledged = Vec::new();
+            // Until the broker refuses, which it does when the container stops.
+            loop {
+                let body = format!("{port}-{}", acknowledged.len());
+                match peer.send(&format!("127.0.0.1:{port}"), "T", &body).await {
+                    Ok(_) => acknowledged.push(body),
+                    Err(_) => return acknowledged,
+                }
+            }
+        }));
+    }
+    for port in [a, b] {
+        peer.pull_all(&format!("127.0.0.1:{port}"), "T", 50).await?;
+    }
+    let folder = running.stop().await;
+    drop((TcpListener::bind(("127.0.0.1", a))?, TcpListener::bind(("127.0.0.1", b))?));
+
+    let running = Running::start_in(folder, &tables, |env| env).await?;
+    for (sender, port) in senders.into_iter().zip([a, b]) {
+        let acknowledged = sender.await?;
+        // "first" is one of the fifty that were read.
+        assert!(acknowledged.len() >= 49);
+        let stored = peer.pull_all(&format!("127.0.0.1:{port}"), "T", acknowledged.len() + 1).await?;
+        let stored: BTreeSet<&String> = stored.iter().collect();
+        assert!(acknowledged.iter().all(|body| stored.contains(body)), "an acknowledged message is missing");
+    }
+    running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_disk_that_hangs_ends_a_stop_and_costs_no_other_broker() -> Outcome<()> {
+    let (a, b) = (free_port(), free_port());
+    let (folder, clock, faults) = (tempfile::tempdir()?, Arc::new(Hasty::default()), Arc::new(Faults::default()));
+    let disk = FaultyDisk { folder: folder.path().join("a"), faults: Arc::clone(&faults) };
+    let env = |env| Env { disk: Arc::new(disk), clock: Arc::clone(&clock) as _, ..env };
+    let Running { container, folder, .. } =
+        Running::start_in(folder, &(broker_table("a", a) + &broker_table("b", b)), env).await?;
+    for port in [a, b] {
+        Peer::new().send(&format!("127.0.0.1:{port}"), "T", "m").await?;
+    }
+    faults.set_stuck(true);
+    let supervisor = container.supervisor().clone();
+    let stop = tokio::spawn(container.shutdown());
+    until("b has stopped, and a hangs", || async {
+        let states: Vec<State> = supervisor.brokers().into_iter().map(|broker| broker.state).collect();
+        faults.waiting() > 0 && matches!(&states[..], [State::Stopping, State::Stopped])
+    })
+    .await;
+    until("the stop gives up", || async {
+        clock.pass(Duration::from_millis(200));
+        stop.is_finished()
+    })
+    .await;
+    let unsaved = stop.await?;
+    faults.set_stuck(false);
+    assert!(matches!(&unsaved[..], [one] if one.starts_with("DefaultCluster_a_0: its disk has not")), "{unsaved:?}");
+    assert!(!folder.path().join("b/abort").exists());
+    Ok(())
+}

@@ -1,0 +1,167 @@
+//! Open transactions go on, once, when their master goes: at a slave that a Controller promotes, and beside one that acts.
+
+use std::sync::{Arc, Mutex};
+
+use mqcontainer::broker::ReplicaRole;
+use mqcontainer::broker::transactions::GROUP;
+use mqcontainer::env::{SystemClock, Tasks};
+use mqcontainer::protocol::codes::{request, response};
+use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::headers::send::SendResponse;
+use mqcontainer::protocol::headers::transaction::{CheckTransactionState, EndTransaction};
+use mqcontainer::protocol::ids::{PhysicalOffset, QueueOffset};
+use mqcontainer::protocol::{message_id, sys_flag, topic_name};
+use mqcontainer::remoting::{Client, Connection, Limits, Request, Service, Transport};
+
+use crate::container::controlled::{NO_TIMEOUT, group_tables, in_role, start};
+use crate::container::fleet::{Fleet, SIZE, Settings, offset_of};
+use crate::container::metrics::until_shown;
+use crate::support::{DEADLINE, Outcome, Peer, Running, broker_table, free_port, send_command, until};
+
+const OFTEN: &str = "transactionTimeOut = 0\ntransactionCheckInterval = 200\ntransactionCheckMax = 100000\n";
+
+/// A producer that commits whatever it is asked about, and remembers the ids.
+#[derive(Default)]
+struct Committer(Mutex<Vec<String>>);
+
+impl Service for Committer {
+    fn request(&self, request: Request) {
+        let check = CheckTransactionState::decode(&request.command.ext).unwrap();
+        self.0.lock().unwrap().extend(check.msg_id.map(str::to_owned));
+        let _closed = request.connection.push(commit(check.tran_state_table_offset, check.commit_log_offset));
+    }
+
+    fn closed(&self, _: &Connection) {}
+}
+
+/// Connects such a producer until the open transaction is committed; nothing else may be asked about.
+async fn answer_checks(broker: &str) -> Outcome<()> {
+    let (producer, transport) = (Arc::new(Committer::default()), Transport::new(Limits::default()));
+    let client = Client::new(
+        &"producer".into(),
+        &transport,
+        Arc::new(SystemClock::new()),
+        &Tasks::new(),
+        Some(producer.clone()),
+    );
+    let body = br#"{"clientID":"c","producerDataSet":[{"groupName":"examples"}]}"#.to_vec().into();
+    client.call(broker, Command { code: request::HEART_BEAT, body, ..Command::default() }, DEADLINE).await?;
+    let peer = Peer::new();
+    until("it is committed", || async { bodies(&peer, broker).await.contains("open") }).await;
+    assert!(producer.0.lock().unwrap().iter().all(|id| id == "open"));
+    Ok(())
+}
+
+fn commit(tran_state_table_offset: QueueOffset, commit_log_offset: PhysicalOffset) -> Command {
+    let mut command = Command { code: request::END_TRANSACTION, ..Command::default() };
+    let (producer_group, msg_id, commit_or_rollback) = ("examples", "any", sys_flag::TRANSACTION_COMMIT);
+    EndTransaction {
+        producer_group,
+        msg_id,
+        tran_state_table_offset,
+        commit_log_offset,
+        commit_or_rollback,
+        ..Default::default()
+    }
+    .encode(&mut command.ext);
+    command
+}
+
+/// Begins two transactions and commits the second; returns what would commit the first.
+async fn leave_one_open(peer: &Peer, master: &str) -> Outcome<Command> {
+    let mut commits = Vec::new();
+    for id in ["open", "done"] {
+        let properties = format!("TRAN_MSG\u{1}true\u{2}UNIQ_KEY\u{1}{id}");
+        let answer = peer.call(master, send_command("T", Some(&properties), id.into())).await?;
+        let sent = SendResponse::decode(&answer.ext)?;
+        commits.push(commit(sent.queue_offset, message_id::decode(sent.msg_id).ok_or("no id")?.1));
+    }
+    peer.call(master, commits.remove(1)).await?;
+    Ok(commits.remove(0))
+}
+
+async fn bodies(peer: &Peer, broker: &str) -> String {
+    peer.pull(broker, "T", QueueOffset(0)).await.unwrap_or_default().join(" ")
+}
+
+/// Until the offset from which the next leader would read has passed the two half messages.
+async fn until_passed(peer: &Peer, broker: &str) {
+    let offset = || offset_of(peer, broker, request::QUERY_CONSUMER_OFFSET, topic_name::TRANSACTION_HALF, GROUP);
+    until("the offset moves", || async { offset().await.is_ok_and(|offset| offset >= Some(2)) }).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_promoted_slave_asks_about_what_is_open() -> Outcome<()> {
+    let slow_syncs = "syncFlushTimeout = 60000\nslaveTimeout = 60000\n";
+    let lines = format!("{NO_TIMEOUT}{OFTEN}{slow_syncs}flushDiskType = \"SYNC_FLUSH\"\n");
+    let running = start(tempfile::tempdir()?, |folder| group_tables(folder, 2, &lines)).await?;
+    let (peer, (old, master, _)) = (Peer::new(), in_role(&running, ReplicaRole::Master).await);
+    let late = leave_one_open(&peer, &master).await?;
+    until_passed(&peer, &master).await;
+    peer.remove_broker_id(&running.admin, "g", old).await?;
+    let (_, master, _) = in_role(&running, ReplicaRole::Master).await;
+    answer_checks(&master).await?;
+    peer.call(&master, late).await?;
+    assert_eq!(bodies(&peer, &master).await, "done open");
+    for (series, value) in [("rocketmq_commit_messages_total{", " 1"), ("rocketmq_half_messages{", " 0")] {
+        let is_it = |line: &str| line.starts_with(series) && line.contains("topic=\"T\"") && line.ends_with(value);
+        until(series, || async { running.page("/metrics").await.is_ok_and(|(_, page)| page.lines().any(is_it)) }).await;
+    }
+    running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_an_acting_slave_has_handed_over_its_master_leaves_alone() -> Outcome<()> {
+    let mut fleet = Fleet::start(Settings { auto_in_sync: true, remote_escape: false }).await?;
+    fleet.create_topic("T").await?;
+    fleet.until_in_sync(0, 2).await;
+    let (peer, [master, slave, beside]) =
+        (Peer::new(), [(0, 0), (0, 1), (1, 0)].map(|(group, id)| fleet.broker(group, id)));
+    let late = leave_one_open(&peer, &master).await?;
+    peer.pull_all(&slave, "T", 1).await?;
+    for command in [late.clone(), Command { code: request::RECALL_MESSAGE, ..Command::default() }] {
+        assert_eq!(peer.ask(&slave, command).await?.code, response::SLAVE_NOT_AVAILABLE);
+    }
+    fleet.take_away(0).await?;
+    fleet.until_members(1, 2).await;
+    for broker in [&beside, &slave] {
+        let body = OFTEN.as_bytes().to_vec().into();
+        peer.call(broker, Command { code: request::UPDATE_BROKER_CONFIG, body, ..Command::default() }).await?;
+    }
+    answer_checks(&beside).await?;
+    until_passed(&peer, &slave).await;
+    fleet.bring_back(0).await?;
+    fleet.until_members(0, SIZE).await;
+    assert_eq!(Peer::new().ask(&master, late).await?.code, response::ILLEGAL_OPERATION);
+    assert_eq!([bodies(&Peer::new(), &master).await, bodies(&peer, &beside).await], ["done", "open"]);
+    fleet.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_end_of_a_transaction_is_counted() -> Outcome<()> {
+    let (port, peer) = (free_port(), Peer::new());
+    let table = broker_table("a", port)
+        + "transactionTimeOut = 0\ntransactionCheckMax = 1\ntransactionCheckInterval = 600000\n";
+    let (running, broker) = (Running::start(&table).await?, format!("127.0.0.1:{port}"));
+    let mut rollback = leave_one_open(&peer, &broker).await?;
+    rollback.ext.set("commitOrRollback", "12");
+    peer.call(&broker, rollback).await?;
+    for _ in 0..2 {
+        leave_one_open(&peer, &broker).await?;
+    }
+    until_shown(&running, "rocketmq_half_messages", "topic=\"T\"", &[2.0]).await;
+    let body = b"transactionCheckInterval=200".to_vec().into();
+    peer.call(&broker, Command { code: request::UPDATE_BROKER_CONFIG, body, ..Command::default() }).await?;
+    for (name, value) in [
+        ("mqcontainer_transactions_given_up_total", 2.0),
+        ("rocketmq_half_messages", 0.0),
+        ("rocketmq_commit_messages_total", 3.0),
+        ("rocketmq_rollback_messages_total", 1.0),
+        ("rocketmq_finish_message_latency_milliseconds_count", 3.0),
+    ] {
+        until_shown(&running, name, "topic=\"T\"", &[value]).await;
+    }
+    running.stop().await;
+    Ok(())
+}

@@ -1,0 +1,209 @@
+//! Every store that a release wrote opens whole in this one. `tests/integration/store_compatibility/N` holds small stores of format version N:
+//!
+//! | directory | what wrote it | since version |
+//! |---|---|---|
+//! | `master` | a master, killed | 1 |
+//! | `slave` | its slave, stopped | 1 |
+//! | `n0`, `n1`, `n2` | the members of a DLedger group, killed | 1 |
+//! | `replica` | a master under a Controller, stopped | 2 |
+//! | `controller` | its Controller, killed | 2 |
+//!
+//! Version 2 was written by revision ae101f9. From that version on the stores also hold pending work (`pending/`), and
+//! `handles.json` holds the handles that their clients had at that time.
+//!
+//! The tests set the broker's wall clock relative to the time of writing, so their results do not depend on the date.
+//!
+//! To add a version: `WRITE_STORES=tests/integration/store_compatibility/N cargo test --test integration this_release_writes`, with `WRITER` naming the
+//! program that writes (default: this build).
+
+mod contents;
+mod pending;
+mod server;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use pending::Handles;
+use server::{Folders, Server, Writer};
+
+use crate::support::{Outcome, Peer, until};
+
+/// An age of the stores at which none of their pending work is due.
+const SOON: Duration = Duration::from_secs(60);
+
+/// An age at which all of it is overdue.
+const YEARS: Duration = Duration::from_secs(10 * 365 * 86_400);
+
+const MEMBERS: [&str; 3] = ["n0", "n1", "n2"];
+
+/// The clients' handles by broker name.
+const HANDLES: &str = "handles.json";
+
+/// The directories of the format versions from `first` on.
+fn versions(first: u32) -> Vec<PathBuf> {
+    let home = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/integration/store_compatibility");
+    let versions = (first..).map(|version| home.join(version.to_string()));
+    let versions: Vec<PathBuf> = versions.take_while(|path| path.is_dir()).collect();
+    assert!(!versions.is_empty(), "there are stores of format version {first}");
+    versions
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_opens_whole() -> Outcome<()> {
+    for version in versions(1) {
+        let server = Server::open(Folders::copy(&version)?, &["master"], SOON).await?;
+        contents::check_all(&Peer::new(), &server.addresses["master"]).await?;
+        contents::goes_on(&Peer::new(), &server.addresses["master"]).await?;
+        server.stop().await;
+    }
+    Ok(())
+}
+
+/// Alone: whatever it had lost, nobody could give it again.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slave_opens_whole() -> Outcome<()> {
+    for version in versions(1) {
+        let server = Server::open(Folders::copy(&version)?, &["slave"], SOON).await?;
+        contents::check_all(&Peer::new(), &server.addresses["slave"]).await?;
+        server.stop().await;
+    }
+    Ok(())
+}
+
+/// Both together: neither throws away what the other lacks.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_and_its_slave_open_whole() -> Outcome<()> {
+    for version in versions(1) {
+        let server = Server::open(Folders::copy(&version)?, &["master", "slave"], SOON).await?;
+        for name in ["slave", "master"] {
+            contents::check_all(&Peer::new(), &server.addresses[name]).await?;
+        }
+        contents::goes_on(&Peer::new(), &server.addresses["master"]).await?;
+        server.stop().await;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dledger_group_opens_whole() -> Outcome<()> {
+    for version in versions(1) {
+        let server = Server::open(Folders::copy(&version)?, &MEMBERS, SOON).await?;
+        let client = Peer::new();
+        let leader = contents::leader(&client, server.namesrv(), "group").await?;
+        contents::check_all(&client, &leader).await?;
+        contents::goes_on(&client, &leader).await?;
+        for name in MEMBERS {
+            contents::check_messages(&client, &server.addresses[name]).await?;
+        }
+        server.stop().await;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_broker_and_its_controller_open_whole() -> Outcome<()> {
+    for version in versions(2) {
+        // The Controller runs alone at first, so what it knows can only come from its file.
+        let server = Server::open(Folders::copy(&version)?, &["controller"], SOON).await?;
+        until("the Controller knows the SyncStateSet", || async {
+            let Ok((_, page)) = server.running.page("/brokers").await else { return false };
+            let group = &serde_json::from_str::<serde_json::Value>(&page).unwrap()["controller"]["brokers"][0];
+            group["name"] == "controlled" && group["sync_state_set"] == serde_json::json!([1])
+        })
+        .await;
+        let server = Server::open(server.stop().await, &["controller", "replica"], SOON * 2).await?;
+        let client = Peer::new();
+        let master = contents::leader(&client, server.namesrv(), "controlled").await?;
+        contents::check_all(&client, &master).await?;
+        contents::goes_on(&client, &master).await?;
+        server.stop().await;
+    }
+    Ok(())
+}
+
+/// Opens the stores when all their pending work is overdue.
+async fn overdue_work_is_delivered(broker_name: &str, stores: &[&'static str]) -> Outcome<()> {
+    for version in versions(2) {
+        let (server, client) = (Server::open(Folders::copy(&version)?, stores, YEARS).await?, Peer::new());
+        let master = contents::leader(&client, server.namesrv(), broker_name).await?;
+        pending::check_delivered(&client, &master, pending::Used::No).await?;
+        server.stop().await;
+    }
+    Ok(())
+}
+
+/// Opens the stores before their pending work is due, uses the old handles, and opens them again when the rest is due.
+async fn pending_work_waits(broker_name: &str, stores: &[&'static str]) -> Outcome<()> {
+    for version in versions(2) {
+        let handles: BTreeMap<String, Handles> = serde_json::from_slice(&fs::read(version.join(HANDLES))?)?;
+        let (server, client) = (Server::open(Folders::copy(&version)?, stores, SOON).await?, Peer::new());
+        let master = contents::leader(&client, server.namesrv(), broker_name).await?;
+        pending::check_waiting_and_use(&client, &master, &handles[broker_name]).await?;
+
+        let (server, client) = (Server::open(server.stop().await, stores, YEARS).await?, Peer::new());
+        let master = contents::leader(&client, server.namesrv(), broker_name).await?;
+        pending::check_delivered(&client, &master, pending::Used::Yes).await?;
+        server.stop().await;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_delivers_overdue_work() -> Outcome<()> {
+    overdue_work_is_delivered("pair", &["master", "slave"]).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dledger_group_delivers_overdue_work() -> Outcome<()> {
+    overdue_work_is_delivered("group", &MEMBERS).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_broker_under_a_controller_delivers_overdue_work() -> Outcome<()> {
+    overdue_work_is_delivered("controlled", &["controller", "replica"]).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_keeps_pending_work_and_accepts_old_handles() -> Outcome<()> {
+    pending_work_waits("pair", &["master"]).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dledger_group_keeps_pending_work_and_accepts_old_handles() -> Outcome<()> {
+    pending_work_waits("group", &MEMBERS).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_broker_under_a_controller_keeps_pending_work_and_accepts_old_handles() -> Outcome<()> {
+    pending_work_waits("controlled", &["controller", "replica"]).await
+}
+
+/// Writes what the other tests open, to the directory that `WRITE_STORES` names or else to a temporary one.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn this_release_writes_the_same() -> Outcome<()> {
+    let (folder, client) = (tempfile::tempdir()?, Peer::new());
+    let writer = Writer::start(folder.path())?;
+    let mut handles = BTreeMap::new();
+    for broker_name in ["pair", "group", "controlled"] {
+        let master = contents::leader(&client, &writer.namesrv, broker_name).await?;
+        contents::write(&client, &master).await?;
+        contents::check_all(&client, &master).await?;
+        handles.insert(broker_name, pending::write(&client, &master, broker_name).await?);
+    }
+    for name in ["slave", "n0", "n1", "n2"] {
+        // A copy refuses pulls until it knows the topic.
+        contents::has_tables(&client, &writer.addresses[name]).await;
+        contents::check_messages(&client, &writer.addresses[name]).await?;
+    }
+    for name in ["master", "n0", "n1", "n2"] {
+        pending::until_saved(&folder.path().join(name)).await;
+    }
+    writer.end(&client).await?;
+    if let Some(target) = std::env::var_os("WRITE_STORES").map(PathBuf::from) {
+        server::keep(folder.path(), &target)?;
+        fs::write(target.join(HANDLES), serde_json::to_string_pretty(&handles)? + "\n")?;
+    }
+    Ok(())
+}

@@ -1,0 +1,88 @@
+//! Work that was pending when the stores were written: timers, half messages, popped messages and lite topics.
+//!
+//! Each kind also has finished work, which must stay finished. The body of a message says what happened to it.
+
+mod lite;
+mod pops;
+mod timers;
+mod transactions;
+
+use std::path::Path;
+
+use bytes::Bytes;
+use mqcontainer::protocol::codes::request;
+use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::ids::QueueOffset;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::store_compatibility::contents;
+use crate::support::{Outcome, Peer, until};
+
+/// Timers and popped messages are due this long after they were written.
+const DAY_MILLIS: i64 = 86_400_000;
+
+/// What the clients of one broker held when it ended.
+#[derive(Deserialize, Serialize)]
+pub struct Handles {
+    recall: String,
+    pop: String,
+    half_message: transactions::HalfMessage,
+}
+
+/// Whether [`check_waiting_and_use`] has run on the store.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Used {
+    No,
+    Yes,
+}
+
+pub async fn write(client: &Peer, broker: &str, broker_name: &str) -> Outcome<Handles> {
+    let recall = timers::write(client, broker).await?;
+    let half_message = transactions::write(client, broker).await?;
+    let pop = pops::write(client, broker, broker_name).await?;
+    lite::write(client, broker, broker_name).await?;
+    Ok(Handles { recall, pop, half_message })
+}
+
+/// Waits until a store has saved the last ack of [`write`]. Ordered and lite acks only move a consumer offset, which a
+/// kill could lose.
+pub async fn until_saved(store: &Path) {
+    until("the consumer offsets are saved", || async {
+        let file = std::fs::read(store.join("config/consumerOffset.json")).unwrap_or_default();
+        serde_json::from_slice::<Value>(&file).is_ok_and(|offsets| offsets["offsetTable"][lite::OFFSET_KEY]["0"] == 1)
+    })
+    .await;
+}
+
+/// Nothing is delivered before its time, and the handles still work.
+pub async fn check_waiting_and_use(client: &Peer, broker: &str, handles: &Handles) -> Outcome<()> {
+    timers::check_waiting_and_recall(client, broker, &handles.recall).await?;
+    transactions::check_waiting_and_commit(client, broker, &handles.half_message).await?;
+    pops::check_waiting_and_ack(client, broker, &handles.pop).await
+}
+
+/// All pending work is delivered, once, and no finished work comes back.
+pub async fn check_delivered(client: &Peer, broker: &str, used: Used) -> Outcome<()> {
+    timers::check_delivered(client, broker, used).await?;
+    transactions::check_delivered(client, broker, used).await?;
+    pops::check_delivered(client, broker, used).await?;
+    lite::check_delivered(client, broker).await?;
+    contents::check_delayed(client, broker).await
+}
+
+async fn create_group(client: &Peer, broker: &str, group: &Value) -> Outcome<()> {
+    let body = Bytes::from(group.to_string()).into();
+    let command = Command { code: request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, body, ..Command::default() };
+    client.call(broker, command).await.map(drop)
+}
+
+/// The bodies in queue 0 of a topic, as soon as they include `wanted`.
+async fn bodies_with(client: &Peer, broker: &str, topic: &str, wanted: &[&str]) -> Outcome<Vec<String>> {
+    let bodies = || client.pull(broker, topic, QueueOffset(0));
+    until(&format!("{topic} has {wanted:?}"), || async {
+        bodies().await.is_ok_and(|bodies| wanted.iter().all(|wanted| bodies.iter().any(|body| body == wanted)))
+    })
+    .await;
+    bodies().await
+}

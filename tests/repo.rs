@@ -1,0 +1,6 @@
+//! Checks of the repository itself: the documentation matches the code, and the code follows the layout rules.
+
+mod repo {
+    pub mod documentation;
+    pub mod source_rules;
+}

@@ -1,0 +1,17 @@
+//! Deterministic simulations: production code runs on simulated time, disks and networks, and a seed chooses the faults.
+
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a panic fails the test, in shared code too")]
+
+mod support;
+
+mod simulation {
+    pub mod brokers;
+    pub mod quorum;
+    pub mod raft;
+    pub mod store;
+
+    // Code that several of the suites above share.
+    pub mod disk;
+}
+
+use simulation::*;

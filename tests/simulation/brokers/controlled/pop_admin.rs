@@ -1,0 +1,96 @@
+//! The client of `pops/admin.rs` at masters that are killed, most often right after a response.
+//!
+//! This world has no links for tables, so they are copied here, before the client hears a response. Only a master whose slaves have them is killed.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use mqcontainer::broker::Fetched;
+use mqcontainer::broker::consumption::offsets::ConsumerOffsets;
+use mqcontainer::broker::event::Event;
+use mqcontainer::broker::machine::Input;
+use mqcontainer::protocol::codes::{request, response};
+use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::json;
+
+use super::{WHOLE_BY, World};
+use crate::brokers::pops::admin::{Client, run_seeds};
+use crate::disk::Crash;
+
+const SEEDS: u64 = 3;
+
+/// The client administers until then.
+const ADMINISTERS_UNTIL: i64 = 30_000;
+
+/// A master is killed only when all brokers of its group have run for so long.
+const SETTLED_MILLIS: i64 = 1_500;
+
+fn table(code: i32, body: &[u8]) -> Fetched {
+    match code {
+        request::GET_ALL_TOPIC_CONFIG => Fetched::Topics(json::from_java(body).unwrap()),
+        request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG => Fetched::Groups(json::from_java(body).unwrap()),
+        _ => Fetched::ConsumerOffsets(Box::new(ConsumerOffsets::from_json(body).unwrap())),
+    }
+}
+
+impl World {
+    fn copy_tables(&mut self, master: usize) {
+        use request::{GET_ALL_CONSUMER_OFFSET, GET_ALL_SUBSCRIPTIONGROUP_CONFIG, GET_ALL_TOPIC_CONFIG};
+        for code in [GET_ALL_TOPIC_CONFIG, GET_ALL_SUBSCRIPTIONGROUP_CONFIG, GET_ALL_CONSUMER_OFFSET] {
+            let copy = move |world: &mut World, answer: Command| {
+                for slave in (0..world.draws.groups[0]).filter(|slave| *slave != master) {
+                    if world.processes[slave].is_up && answer.code == response::SUCCESS {
+                        let fetched = table(code, &answer.body.to_bytes());
+                        world.tell_broker(slave, Input::Event(Event::Fetched(fetched)));
+                    }
+                }
+            };
+            self.ask_broker(master, Command { code, ..Command::default() }, Box::new(copy));
+        }
+        self.run_until(self.now + self.draws.turn_pause.cast_signed());
+    }
+}
+
+fn run(number: u64) -> Result<Client, String> {
+    let (mut world, seed) = World::without_faults_that_takes_nothing_back(number);
+    // A master that loses its lease by chance may be replaced by a slave without its tables.
+    world.draws.mishaps = 0;
+    let (mut client, mut all_up_since) = (Client::new(seed, None), 0);
+    let answers = Rc::new(RefCell::new(Vec::new()));
+    while world.now < WHOLE_BY && (world.now < ADMINISTERS_UNTIL || client.check_done().is_err()) {
+        let pause = 1 + world.below(20);
+        world.run_until(world.now + pause);
+        if world.processes.iter().any(|process| !process.is_up) {
+            all_up_since = world.now;
+        }
+        let Some(master) = world.masters(0).pop() else { continue };
+        let is_finishing = world.now >= ADMINISTERS_UNTIL;
+        for (request, answer, is_operation) in answers.take() {
+            let kills = !is_finishing
+                && world.now - all_up_since > SETTLED_MILLIS
+                && world.chance.percent(if is_operation { 40 } else { 2 });
+            if world.processes[master].is_up && (is_operation || kills || world.chance.percent(20)) {
+                world.copy_tables(master);
+            }
+            client.answered(request, &answer)?;
+            if kills {
+                world.end(master, if seed.is_multiple_of(2) { Crash::Process } else { Crash::Power });
+            }
+        }
+        if world.processes[master].is_up
+            && let Some((request, command)) = client.next(world.clock(0).wall, is_finishing)
+        {
+            let is_operation =
+                ![request::SEND_MESSAGE_V2, request::POP_MESSAGE, request::ACK_MESSAGE].contains(&command.code);
+            let answers = Rc::clone(&answers);
+            let keep = move |_: &mut World, answer| answers.borrow_mut().push((request, answer, is_operation));
+            world.ask_broker(master, command, Box::new(keep));
+        }
+    }
+    client.check_done().map(|()| client)
+}
+
+#[test]
+fn pop_admin_seeds_under_controllers() {
+    run_seeds(SEEDS, run);
+}

@@ -1,0 +1,204 @@
+//! A member of the group: its machine as the actor owns it, the ends of its links as their tasks do.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use mqcontainer::broker::Copying;
+use mqcontainer::broker::core::Core;
+use mqcontainer::broker::machine::{Inputs, Machine};
+use mqcontainer::broker::raft::Member;
+use mqcontainer::config::{Broker, Config, Outside};
+use mqcontainer::env::Disk;
+use mqcontainer::protocol::ha::LeaderInfo;
+use mqcontainer::protocol::ids::{Now, PhysicalOffset};
+use mqcontainer::protocol::raft::{MembershipId, Term};
+use mqcontainer::raft::{HardState, Options, Raft};
+use mqcontainer::replication::epochs::Epochs;
+use mqcontainer::replication::follower::Follower;
+use mqcontainer::replication::sender::{LogState, Sender};
+use mqcontainer::store::{Progress, Store};
+
+use super::Bug;
+use super::mistakes::Planted;
+use crate::disk::SimDisk;
+
+/// Small files, so that a run crosses several.
+pub const SEGMENT: u64 = 16 * 1024;
+/// `raft.heartbeat_millis`, and between what an election time is drawn.
+const HEARTBEAT_MILLIS: i64 = 50;
+const ELECTION_MILLIS: (i64, i64) = (300, 600);
+/// Member 0 takes requests here, the next one ten ports higher.
+const PORT: usize = 10_911;
+
+/// What its link waits for before bytes may come.
+pub struct Agreeing {
+    pub cut: Option<PhysicalOffset>,
+    pub epochs: Epochs,
+    pub reign: Option<LeaderInfo>,
+    /// The leader's, when it welcomed this link.
+    pub end: PhysicalOffset,
+    pub refused: u64,
+    pub adopting: bool,
+}
+
+/// Whom a log follows, in which term.
+pub type Target = (Option<Term>, Option<usize>);
+
+/// A member that lives.
+pub struct Life {
+    pub number: u64,
+    pub config: Arc<Broker>,
+    pub machine: Machine,
+    /// What waits for its next turn, and how many requests are in it.
+    pub inputs: Inputs,
+    pub requests_waiting: usize,
+    /// What links and the container know of it.
+    pub log: LogState,
+    pub copying: Option<Copying>,
+    requests: u64,
+    pub follower: Follower,
+    pub link: Option<u64>,
+    pub agreeing: Option<Agreeing>,
+    pub target: Target,
+    /// The target of the link that stands, or was tried last.
+    pub linked: Target,
+    /// Whether its core has heard that it follows somebody.
+    pub has_followed: bool,
+    /// Where whom it follows takes requests.
+    pub source: Option<usize>,
+    /// The leader's ends of its links; whether the follower has said where it begins.
+    pub senders: BTreeMap<u64, (Sender, Option<Term>, bool)>,
+    /// What was seen of it: it led when its disk failed, it handed over, whom it knew as members.
+    pub led_at_failure: bool,
+    pub hands_over: bool,
+    pub members: MembershipId,
+    /// Who voted when it was looked at last.
+    pub voters: Vec<usize>,
+    pub(super) bug: Option<Bug>,
+    pub(super) planted: Planted,
+}
+
+/// `dLegerPeers` with these members.
+pub fn peers(members: impl Iterator<Item = usize>) -> String {
+    let peers: Vec<String> = members.map(|member| format!("n{member}-127.0.0.1:{}", 40_000 + member)).collect();
+    peers.join(";")
+}
+
+/// Who takes requests at an address.
+pub fn member_at(address: SocketAddr) -> usize {
+    (usize::from(address.port()) - PORT) / 10
+}
+
+/// Where a member takes requests.
+pub fn address(member: usize) -> SocketAddr {
+    ([127, 0, 0, 1], u16::try_from(PORT + 10 * member).unwrap()).into()
+}
+
+/// The configuration of a member of group `g`.
+pub fn config(me: usize, peers: &str, lines: &str) -> Arc<Broker> {
+    let (least, most) = ELECTION_MILLIS;
+    let text = format!(
+        "[[broker]]\nbrokerName = \"g\"\nlistenPort = {}\nbrokerIP1 = \"127.0.0.1\"\nenableDLegerCommitLog = true\n\
+         dLegerSelfId = \"n{me}\"\ndLegerPeers = \"{peers}\"\n\
+         storePathRootDir = \"/g-{me}\"\nmaxMessageSize = 4096\nmessageDelayLevel = \"1s 2s\"\n\
+         raft.heartbeat_millis = {HEARTBEAT_MILLIS}\nraft.election_timeout_millis = [{least}, {most}]\n{}\n{}\n{lines}\n",
+        address(me).port(),
+        super::transactions::KEYS,
+        crate::brokers::lite::KEYS
+    );
+    let outside = Outside {
+        read: Box::new(|_| Err(std::io::ErrorKind::NotFound.into())),
+        var: Box::new(|_| None),
+        local_address: IpAddr::V4(Ipv4Addr::LOCALHOST),
+        current_dir: PathBuf::from("/"),
+        cores: 2,
+    };
+    let (config, _warnings) = Config::load(Path::new("container.toml"), text.as_bytes(), &outside).unwrap();
+    let mut broker = config.brokers[0].clone();
+    broker.store.commit_log_file_bytes = SEGMENT;
+    broker.store.consume_queue_file_bytes = 20 * 64;
+    broker.store.index.hash_slots = 100;
+    broker.store.index.entries = 400;
+    (broker.timers.recall, broker.timers.log_file_bytes) = (true, 64 << 10);
+    Arc::new(broker)
+}
+
+impl Life {
+    /// Opens store, tables and promises.
+    pub fn open(
+        config: &Arc<Broker>,
+        disk: &SimDisk,
+        (number, bug): (u64, Option<Bug>),
+        now: Now,
+        seed: u64,
+    ) -> Result<Life, String> {
+        let shared: Arc<dyn Disk> = Arc::new(disk.clone());
+        let opened = mqcontainer::broker::open(config, &shared, now, seed, &Progress::default());
+        let (store, mut core) = opened.map_err(|error| error.to_string())?;
+        if bug == Some(Bug::VoteInDoubt) {
+            vote_in_doubt(&mut core, &store, now, seed);
+        }
+        let log = core.leadership.log_state(&core.turn, &store, 0);
+        let options = mqcontainer::broker::link_options(config);
+        let id = core.announcement().identity.id;
+        Ok(Life {
+            number,
+            config: Arc::clone(config),
+            copying: core.leadership.copying(&core.turn),
+            machine: Machine::new(store, core),
+            inputs: Inputs::default(),
+            requests_waiting: 0,
+            log,
+            requests: 0,
+            follower: Follower::new(options, id, now.steady),
+            link: None,
+            agreeing: None,
+            target: (None, None),
+            linked: (None, None),
+            has_followed: false,
+            source: None,
+            senders: BTreeMap::new(),
+            led_at_failure: false,
+            hands_over: false,
+            members: MembershipId::default(),
+            voters: Vec::new(),
+            bug,
+            planted: Planted::default(),
+        })
+    }
+
+    /// Whether messages are its to number.
+    pub fn leads(&self) -> bool {
+        self.machine.core.leadership.in_group().is_some_and(Member::leads)
+    }
+
+    /// Whether the next one may be stopped, or get another disk: what `/readyz` says.
+    pub fn is_ready(&self) -> bool {
+        let has_leader =
+            self.machine.core.leadership.raft_status().is_some_and(|raft_status| raft_status.leader.is_some());
+        has_leader && !self.copying.is_some_and(|copying| copying.is_awaited())
+    }
+
+    /// The number of the next request.
+    pub fn next_request(&mut self) -> u64 {
+        self.requests += 1;
+        self.requests
+    }
+}
+
+/// A member that lacks bytes votes as if it had them.
+fn vote_in_doubt(core: &mut Core, store: &Store, now: Now, seed: u64) {
+    let Some(member) = core.leadership.in_group() else { return };
+    if member.raft().doubt().is_none() {
+        return;
+    }
+    let hard = HardState { doubt: None, ..member.raft().saved().clone() };
+    let (election_min_millis, election_max_millis) = ELECTION_MILLIS;
+    let options =
+        Options { heartbeat_millis: HEARTBEAT_MILLIS, election_min_millis, election_max_millis, ..Options::default() };
+    let (me, group) = (member.me(), member.group().to_string());
+    let raft = Raft::new(options, me, hard, store.committed(), now.steady, seed);
+    core.leadership.take_part(Member::new(raft, me, &group, now.steady));
+}

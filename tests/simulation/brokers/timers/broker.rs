@@ -1,0 +1,222 @@
+//! One master on a simulated disk, whose time passes when a test says so.
+
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use mqcontainer::broker::action::RequestId;
+use mqcontainer::broker::core::Client;
+use mqcontainer::broker::delayed_units;
+use mqcontainer::broker::event::Event;
+use mqcontainer::broker::machine::{Input, Inputs, Machine};
+use mqcontainer::config::{self, Config, Outside};
+use mqcontainer::env::Disk;
+use mqcontainer::protocol::codes::request;
+use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::ids::{Millis, Moment, Now, QueueId, QueueOffset};
+use mqcontainer::protocol::properties;
+use mqcontainer::protocol::record::{BodyCrc, RecordView};
+use mqcontainer::remoting::ConnectionId;
+use mqcontainer::store::{Patience, Progress, RunLimit, View};
+
+use crate::brokers::surroundings::{FileWrite, Kind, Wishes};
+use crate::disk::{Crash, SimDisk};
+
+/// A whole second.
+pub const BEGIN: i64 = 1_700_000_000_000;
+pub const TOPIC: &str = "T";
+const TURNS_MAX: usize = 10_000;
+
+pub struct Broker {
+    pub disk: SimDisk,
+    pub now: Now,
+    pub machine: Machine,
+    /// What has come to the topic: each body, and when it was stored, since [`BEGIN`].
+    pub came: Vec<(String, i64)>,
+    config: Arc<config::Broker>,
+    inputs: Inputs,
+    /// Answers that nobody has taken.
+    pub replies: Vec<(RequestId, Command)>,
+    /// Requests to clients that nobody has taken.
+    pub pushes: Vec<Command>,
+    requests: u64,
+}
+
+fn config(lines: &str) -> Arc<config::Broker> {
+    let index = if lines.contains("messageIndexEnable") { "" } else { "messageIndexEnable = false" };
+    let text =
+        format!("[[broker]]\nbrokerName = \"b\"\nstorePathRootDir = \"/b\"\nmaxMessageSize = 4096\n{index}\n{lines}\n");
+    let outside = Outside {
+        read: Box::new(|_| Err(std::io::ErrorKind::NotFound.into())),
+        var: Box::new(|_| None),
+        local_address: Ipv4Addr::LOCALHOST.into(),
+        current_dir: PathBuf::from("/"),
+        cores: 2,
+    };
+    let mut broker = Config::load(Path::new("container.toml"), text.as_bytes(), &outside).unwrap().0.brokers.remove(0);
+    (broker.store.commit_log_file_bytes, broker.store.consume_queue_file_bytes) = (32 << 10, 20 << 10);
+    broker.timers.log_file_bytes = 64 << 10;
+    Arc::new(broker)
+}
+
+fn open(config: &Arc<config::Broker>, disk: &SimDisk, now: Now) -> Machine {
+    let disk: Arc<dyn Disk> = Arc::new(disk.clone());
+    let (store, core) = mqcontainer::broker::open(config, &disk, now, 1, &Progress::default()).unwrap();
+    Machine::new(store, core)
+}
+
+impl Broker {
+    pub fn new(seed: u64, lines: &str) -> Broker {
+        let (config, disk, now) = (config(lines), SimDisk::new(seed), Now { wall: Millis(BEGIN), steady: Moment(0) });
+        let machine = open(&config, &disk, now);
+        Broker {
+            disk,
+            now,
+            machine,
+            came: Vec::new(),
+            config,
+            inputs: Inputs::default(),
+            replies: Vec::new(),
+            pushes: Vec::new(),
+            requests: 0,
+        }
+    }
+
+    pub fn view(&self) -> View {
+        self.machine.store.view()
+    }
+
+    /// It dies, and is started again so much later.
+    pub fn crash(&mut self, crash: Crash, millis: i64) {
+        self.disk.crash(crash);
+        self.now = self.now.plus(millis);
+        (self.machine, self.inputs) = (open(&self.config, &self.disk, self.now), Inputs::default());
+        self.came.truncate(usize::try_from(self.view().queue_range(TOPIC, QueueId(0)).max.0).unwrap());
+    }
+
+    /// One turn, of whose wishes nothing is done.
+    pub fn turn_before_crash(&mut self) -> Wishes {
+        let mut wishes = Wishes::new(self.view());
+        self.disk.set_now(self.now.wall.0);
+        self.machine.turn(self.now, 1, &mut self.inputs, &mut wishes);
+        assert_eq!(self.machine.take_failure(), None);
+        self.consume();
+        wishes
+    }
+
+    /// One turn, and all that it asks for.
+    pub fn turn(&mut self) {
+        let mut wishes = self.turn_before_crash();
+        self.replies.append(&mut wishes.replies);
+        self.pushes.append(&mut wishes.pushes);
+        for job in wishes.jobs {
+            self.inputs.push(Input::Job(job.run(&self.disk)));
+        }
+        for scan in wishes.scans {
+            self.inputs.push(Input::Event(scan.run(&self.view())));
+        }
+        for (level, from) in wishes.reads {
+            let units = delayed_units(&self.view(), level, from, Patience::MayBlock).map_err(|error| error.to_string());
+            self.inputs.push(Input::Event(Event::DelayedRead { level, from, units }));
+        }
+        for FileWrite { kind, content, before } in wishes.files {
+            if let Kind::Epochs = kind {
+                let result = self.disk.replace(&self.config.epoch_file(), &content, None);
+                self.inputs
+                    .push(Input::Event(Event::EpochsSaved { result: result.map_err(|error| error.to_string()) }));
+            }
+            let Kind::Table(file) = kind else { continue };
+            if let Some(before) = before {
+                before(&self.disk).unwrap();
+            }
+            let result = self.disk.replace(&self.config.store.config_dir().join(file.file_name()), &content, None);
+            self.inputs
+                .push(Input::Event(Event::Persisted { file, result: result.map_err(|error| error.to_string()) }));
+        }
+    }
+
+    fn consume(&mut self) {
+        let (from, all) = (QueueOffset(self.came.len() as i64), RunLimit { messages: usize::MAX, bytes: usize::MAX });
+        for entry in self.view().read_run(TOPIC, QueueId(0), from, all, Patience::MayBlock).unwrap().entries {
+            let record = RecordView::parse(entry.record.as_ref().unwrap(), BodyCrc::Check).unwrap();
+            self.came.push((String::from_utf8_lossy(record.body).into_owned(), record.store_timestamp.0 - BEGIN));
+        }
+    }
+
+    /// Time passes; it has a turn only when it has asked for one.
+    pub fn pass(&mut self, millis: i64) {
+        let end = self.now.steady.plus(millis);
+        for _ in 0..TURNS_MAX {
+            self.turn();
+            if self.inputs.is_empty() {
+                let next = self.machine.next_deadline();
+                self.now = self.now.plus(next.min(end).since(self.now.steady).max(0));
+                if next > end {
+                    return;
+                }
+            }
+        }
+        panic!("a broker that is never done");
+    }
+
+    /// A request for the next turn.
+    fn request(&mut self, code: i32, fields: &[(&str, &str)], body: &str) {
+        let mut command = Command { code, body: body.as_bytes().to_vec().into(), ..Command::default() };
+        fields.iter().for_each(|(name, value)| command.ext.set(name, value));
+        self.hear(command);
+    }
+
+    /// Any request for the next turn.
+    pub fn hear(&mut self, command: Command) -> RequestId {
+        self.requests += 1;
+        let client = Client { connection: ConnectionId(1), remote: (Ipv4Addr::LOCALHOST, 1).into() };
+        self.inputs.push(Input::Event(Event::Request { id: RequestId(self.requests), client, command }));
+        RequestId(self.requests)
+    }
+
+    /// The response to the last request.
+    pub fn answer(&mut self) -> Command {
+        self.replies.clear();
+        self.pass(0);
+        self.replies.pop().expect("an answer").1
+    }
+
+    pub fn ask(&mut self, code: i32, fields: &[(&str, &str)]) -> Command {
+        self.request(code, fields, "");
+        self.answer()
+    }
+
+    /// A message for the next turn; its body is its key too.
+    pub fn post(&mut self, topic: &str, body: &str, given: &[(&str, &str)]) {
+        let properties = properties::from_pairs(given.iter().copied().chain([("UNIQ_KEY", body)]));
+        let numbers = [("d", "1"), ("e", "0"), ("f", "0"), ("g", "1"), ("h", "0")];
+        let fields = [&[("a", "p"), ("b", topic), ("c", "TBW102"), ("i", &properties)], &numbers[..]].concat();
+        self.request(request::SEND_MESSAGE_V2, &fields, body);
+    }
+
+    pub fn send(&mut self, body: &str, given: &[(&str, &str)]) -> Command {
+        self.post(TOPIC, body, given);
+        self.answer()
+    }
+
+    /// Sends a timer for so long after [`BEGIN`]; its handle.
+    pub fn timer(&mut self, body: &str, at: i64) -> String {
+        let answer = self.send(body, &[("TIMER_DELIVER_MS", &(BEGIN + at).to_string())]);
+        answer.ext.get("recallHandle").unwrap_or_else(|| panic!("{answer:?}")).to_owned()
+    }
+
+    pub fn recall(&mut self, handle: &str) -> Command {
+        self.ask(request::RECALL_MESSAGE, &[("topic", TOPIC), ("recallHandle", handle)])
+    }
+
+    /// Other messages fill the present file of the log.
+    pub fn fill_file(&mut self) {
+        (0..6).for_each(|_| self.post("other", &"x".repeat(3_000), &[]));
+        self.pass(0);
+    }
+
+    /// What has come, as `body@time`.
+    pub fn story(&self) -> String {
+        self.came.iter().map(|(body, at)| format!("{body}@{at}")).collect::<Vec<_>>().join(" ")
+    }
+}

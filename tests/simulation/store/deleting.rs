@@ -1,0 +1,94 @@
+//! A topic that was deleted stays so, wherever a crash comes, and nothing else suffers for it.
+
+use mqcontainer::config::FlushDiskType;
+use mqcontainer::env::Disk;
+
+use crate::disk::Crash;
+use crate::store::world::{World, path};
+
+/// Messages that recovery has to read at most when the queues are whole: those since the last time they were settled.
+const RECENT: u64 = 12;
+
+/// Deletes topic `a` as a broker does that answers when this is safe.
+fn delete(world: &mut World) {
+    world.store().delete_topic("a");
+    world.store().keep_deletions()(&world.disk.clone()).unwrap();
+    world.model.retain(|message| message.topic != "a");
+}
+
+fn run_jobs(world: &mut World, jobs: u64) {
+    for _ in 0..jobs {
+        world.follow();
+        world.collect_jobs();
+        if !world.outstanding.is_empty() {
+            world.run_job(0);
+        }
+    }
+}
+
+/// A topic is deleted beside another one, perhaps made again, and then the broker or the machine ends after so many jobs.
+fn check(crash: Crash, jobs: u64, is_made_again: bool) {
+    let mut world = World::new(jobs, FlushDiskType::Async);
+    let send = |world: &mut World, topic: &str, count: i32| {
+        (0..count).for_each(|number| drop(world.append_one(topic, number % 2, 300).unwrap()));
+    };
+    (0..5).for_each(|_| ["a", "b"].into_iter().for_each(|topic| send(&mut world, topic, 10)));
+    world.settle();
+    world.now += 30_000;
+    world.settle();
+    // Some of its messages are behind the point where recovery begins.
+    send(&mut world, "a", 4);
+    send(&mut world, "b", 4);
+    world.follow();
+    delete(&mut world);
+    run_jobs(&mut world, jobs / 2);
+    if is_made_again {
+        send(&mut world, "a", 3);
+    }
+    run_jobs(&mut world, jobs - jobs / 2);
+    world.crash(crash);
+    let read = world.open_counting();
+    assert!(read <= RECENT, "{crash:?} after {jobs} jobs: {read} messages read again");
+    world.accept_end();
+    world.check();
+    let rest = world.model.iter().filter(|message| message.topic == "a" && message.queue == 0).count();
+    assert_eq!(world.append_one("a", 0, 10).unwrap().queue_offset.0, i64::try_from(rest).unwrap());
+    world.now += 30_000;
+    world.settle();
+    world.check();
+    world.crash(Crash::Power);
+    world.open();
+    world.accept_end();
+    world.check();
+}
+
+#[test]
+fn a_deleted_topic_does_not_come_back() {
+    for crash in [Crash::Process, Crash::Power] {
+        for jobs in 0..16 {
+            check(crash, jobs, false);
+            check(crash, jobs, true);
+        }
+    }
+}
+
+#[test]
+fn queues_that_are_built_anew_renew_no_dates_of_the_log() {
+    let mut world = World::new(42, FlushDiskType::Async);
+    (0..60).for_each(|_| drop(world.append_one("b", 0, 300).unwrap()));
+    world.now += 30_000;
+    world.settle();
+    let dates = |world: &World| {
+        let files = world.disk.list(&path("commitlog")).unwrap();
+        files.iter().map(|file| file.modified_millis).take(2).collect::<Vec<_>>()
+    };
+    let before = dates(&world);
+    world.crash(Crash::Process);
+    world.disk.remove_dir(&path("consumequeue/b")).unwrap();
+    world.now += 3_600_000;
+    world.disk.set_now(world.now);
+    assert!(world.open_counting() >= 60, "all of the log is read");
+    assert_eq!(dates(&world), before);
+    world.accept_end();
+    world.check();
+}

@@ -1,0 +1,97 @@
+//! A container in a process of its own, which can be killed.
+
+use std::io::{BufRead, BufReader};
+use std::path::Path;
+use std::process::{Child, Command, ExitStatus, Stdio};
+
+use mqcontainer::config::Config;
+use mqcontainer::container::{self, Exit};
+use mqcontainer::observe::logs;
+use rustix::process::{Pid, Signal};
+
+use super::Outcome;
+
+/// What `mqcontainer -c FILE` does, for an example that starts itself again.
+pub fn run_container(file: &Path) -> Outcome<()> {
+    logs::start(Some("error"), None)?;
+    let outside = container::outside();
+    let (config, _warnings) = Config::load(file, &std::fs::read(file)?, &outside)?;
+    match container::run(config, outside) {
+        Exit::Clean => Ok(()),
+        exit => Err(format!("{exit:?}").into()),
+    }
+}
+
+/// A running process; its end ends it.
+pub struct Process {
+    child: Child,
+}
+
+impl Process {
+    /// Runs `command`, which runs a container, and waits until all its brokers serve.
+    pub fn start(command: &mut Command) -> Outcome<Process> {
+        let (process, table) = Process::begin(command)?;
+        let last = table.lines().last().and_then(|last| last.split_once(" brokers serve after "));
+        match last.and_then(|(serving, _)| serving.split_once(" of ")) {
+            Some((serving, all)) if serving == all => Ok(process),
+            _ => Err(format!("not all brokers serve:\n{table}").into()),
+        }
+    }
+
+    /// The same without asking how many serve: a group may elect its leader a little later. Returns what the program said too.
+    pub fn begin(command: &mut Command) -> Outcome<(Process, String)> {
+        Process::until_it_says(command, " brokers serve after ")
+    }
+
+    /// Runs any program, and waits for a line with these words.
+    pub fn until_it_says(command: &mut Command, words: &str) -> Outcome<(Process, String)> {
+        let mut child = command.stdout(Stdio::piped()).spawn()?;
+        let stdout = child.stdout.take();
+        let process = Process { child };
+        let mut lines = BufReader::new(stdout.ok_or("no stdout")?);
+        let mut table = String::new();
+        while lines.read_line(&mut table)? > 0 {
+            if table.lines().last().is_some_and(|last| last.contains(words)) {
+                return Ok((process, table));
+            }
+        }
+        Err(format!("the process ended before its brokers served:\n{table}").into())
+    }
+
+    /// SIGKILL: nothing is flushed, nothing is said.
+    pub fn kill(mut self) -> Outcome<()> {
+        self.child.kill()?;
+        self.child.wait()?;
+        Ok(())
+    }
+
+    /// SIGTERM, and a clean end.
+    pub fn stop(mut self) -> Outcome<()> {
+        self.signal(Signal::TERM)?;
+        let status = self.child.wait()?;
+        if status.success() { Ok(()) } else { Err(format!("not a clean stop: {status}").into()) }
+    }
+
+    /// Its end, which somebody has asked for.
+    pub fn ended(mut self) -> Outcome<ExitStatus> {
+        Ok(self.child.wait()?)
+    }
+
+    /// Its name in /proc.
+    pub fn pid(&self) -> u32 {
+        self.child.id()
+    }
+
+    /// Sends it a signal.
+    pub fn signal(&self, signal: Signal) -> Outcome<()> {
+        Ok(rustix::process::kill_process(Pid::from_child(&self.child), signal)?)
+    }
+}
+
+impl Drop for Process {
+    /// Whoever fails leaves no process behind.
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
