@@ -20,7 +20,7 @@ const TOPIC: &str = "Elected";
 async fn main() -> Outcome<()> {
     let (folder, ports) = (tempfile::tempdir()?, [free_port(), free_port(), free_port()]);
     let tables = member_tables("broker-d", &ports, folder.path()).concat();
-    let running = Running::start_in(folder, &tables, |env| env).await?;
+    let running = Running::start_in(folder, &tables).await?;
     let peer = Peer::new();
 
     let first = leader(&running, &peer).await?;

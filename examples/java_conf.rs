@@ -17,7 +17,7 @@ async fn main() -> Outcome<()> {
     println!("broker-j.conf:\n{conf}");
     std::fs::write(folder.path().join("broker-j.conf"), &conf)?;
 
-    let running = Running::start_in(folder, "[[broker]]\ninclude = \"broker-j.conf\"\n", |env| env).await?;
+    let running = Running::start_in(folder, "[[broker]]\ninclude = \"broker-j.conf\"\n").await?;
     let peer = Peer::new();
     let broker = format!("127.0.0.1:{port}");
 

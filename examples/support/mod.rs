@@ -1,9 +1,8 @@
-//! What the examples and the tests of the container share: a container on free ports in a temporary folder, and a small client
-//! on the program's own remoting. Applications use RocketMQ's clients instead.
-#![allow(dead_code, reason = "no user needs all of it")]
-#![allow(clippy::disallowed_methods, reason = "examples and tests stand outside of the program")]
+//! Shared code of the examples: a container on free ports in a temporary directory, and a small client built on
+//! mqcontainer's own remoting layer. Applications use RocketMQ's clients instead.
+#![allow(dead_code, reason = "no example needs all of it")]
+#![allow(clippy::disallowed_methods, reason = "examples stand outside of the program")]
 
-pub mod ports;
 pub mod process;
 
 use std::error::Error;
@@ -22,10 +21,8 @@ use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::headers::container::{AddBrokerRequest, RemoveBrokerRequest};
 use mqcontainer::protocol::headers::namesrv::RouteRequest;
-use mqcontainer::protocol::headers::offset::{OffsetResponse, QueueRequest};
 use mqcontainer::protocol::headers::pull::PullRequest;
 use mqcontainer::protocol::headers::send::{SendRequest, SendResponse};
-use mqcontainer::protocol::headers::topic_admin::CreateTopicRequest;
 use mqcontainer::protocol::ids::{BrokerId, Millis, QueueId, QueueOffset};
 use mqcontainer::protocol::json;
 use mqcontainer::protocol::record::{BodyCrc, records};
@@ -41,7 +38,7 @@ pub const DEADLINE: Duration = Duration::from_secs(60);
 
 /// A port `p` of which p - 2 to p + 1 are free: one broker, or one container.
 pub fn free_port() -> u16 {
-    ports::claim(&[-2, -1, 0, 1])
+    mqcontainer::env::claim_port(&[-2, -1, 0, 1]).unwrap_or_else(|error| panic!("{error}"))
 }
 
 /// One broker of a configuration.
@@ -81,43 +78,26 @@ pub struct Running {
     pub folder: TempDir,
     pub admin: String,
     pub namesrv: String,
-    pub env: Env,
+    _env: Env,
 }
 
 impl Running {
     /// Starts a container with a NameServer, HTTP and the brokers of these tables, and waits until each has served or failed.
     pub async fn start(brokers: &str) -> Outcome<Running> {
-        Running::start_in(tempfile::tempdir()?, brokers, |env| env).await
+        Running::start_in(tempfile::tempdir()?, brokers).await
     }
 
-    /// The same in a given folder and with a changed environment.
-    pub async fn start_in(folder: TempDir, brokers: &str, change: impl FnOnce(Env) -> Env) -> Outcome<Running> {
-        let running = Running::begin(folder, brokers, change).await?;
-        running.container.settled().await;
-        Ok(running)
-    }
-
-    /// The same without waiting for the brokers.
-    pub async fn begin(folder: TempDir, brokers: &str, change: impl FnOnce(Env) -> Env) -> Outcome<Running> {
+    /// Like [`Running::start`], in the given directory.
+    pub async fn start_in(folder: TempDir, brokers: &str) -> Outcome<Running> {
         let (admin, namesrv) = (free_port(), free_port());
         let text = configuration(folder.path(), admin, namesrv, brokers);
-        Running::from_text(folder, &text, (admin, namesrv), change).await
-    }
-
-    /// The same with another text, which has these ports of the container and its NameServer.
-    pub async fn from_text(
-        folder: TempDir,
-        text: &str,
-        (admin, namesrv): (u16, u16),
-        change: impl FnOnce(Env) -> Env,
-    ) -> Outcome<Running> {
-        let file = folder.path().join("container.toml");
         let outside = container::outside();
-        let (config, _warnings) = Config::load(&file, text.as_bytes(), &outside)?;
-        let env = change(container::environment(&config.container)?);
+        let (config, _warnings) = Config::load(&folder.path().join("container.toml"), text.as_bytes(), &outside)?;
+        let env = container::environment(&config.container)?;
         let container = Container::start(config, outside, &env).await?;
+        container.settled().await;
         let (admin, namesrv) = (format!("127.0.0.1:{admin}"), format!("127.0.0.1:{namesrv}"));
-        Ok(Running { container, folder, admin, namesrv, env })
+        Ok(Running { container, folder, admin, namesrv, _env: env })
     }
 
     /// A file in the container's folder.
@@ -194,11 +174,6 @@ impl Peer {
         Ok(answer)
     }
 
-    /// Closes the connection to a server; the next request makes a new one.
-    pub fn hang_up(&self, address: &str) {
-        self.client.forget(address, "nobody waits for its answers any more");
-    }
-
     /// Sends one message to queue 0; returns its queue offset.
     pub async fn send(&self, broker: &str, topic: &str, body: &str) -> Outcome<QueueOffset> {
         let answer = self.call(broker, send_command(topic, None, Bytes::copy_from_slice(body.as_bytes()))).await?;
@@ -220,13 +195,6 @@ impl Peer {
             bodies.push(String::from_utf8_lossy(record?.body).into_owned());
         }
         Ok(bodies)
-    }
-
-    /// Where queue 0 begins (31) or ends (30).
-    pub async fn offset(&self, broker: &str, code: i32, topic: &str) -> Outcome<QueueOffset> {
-        let mut command = Command { code, ..Command::default() };
-        QueueRequest { topic, queue_id: QueueId(0) }.encode(&mut command.ext);
-        Ok(OffsetResponse::decode(&self.call(broker, command).await?.ext)?.offset)
     }
 
     /// Pulls until `wanted` messages are there; a message can be read a moment after it was sent.
@@ -295,26 +263,6 @@ impl Peer {
     }
 }
 
-/// 17: a topic for messages of this type, NORMAL for example.
-pub fn create_topic_command(topic: &str, kind: &str, queues: i32) -> Command {
-    let mut command = Command { code: request::UPDATE_AND_CREATE_TOPIC, ..Command::default() };
-    let attributes = format!("+message.type={kind}");
-    let header = CreateTopicRequest {
-        topic,
-        default_topic: Some("TBW102"),
-        read_queue_nums: queues,
-        write_queue_nums: queues,
-        perm: 6,
-        topic_filter_type: "SINGLE_TAG",
-        topic_sys_flag: None,
-        order: false,
-        attributes: Some(&attributes),
-        force: false,
-    };
-    header.encode(&mut command.ext);
-    command
-}
-
 /// 310: a message for queue 0.
 pub fn send_command(topic: &str, properties: Option<&str>, body: Bytes) -> Command {
     let mut command = Command { code: request::SEND_MESSAGE_V2, body: body.into(), ..Command::default() };
@@ -373,6 +321,3 @@ pub async fn until<F: Future<Output = bool>>(what: &str, mut condition: impl FnM
     };
     assert!(tokio::time::timeout(DEADLINE, waiting).await.is_ok(), "still not: {what}");
 }
-
-/// Keys of a broker that refuses no send because the machine has stood still for a moment.
-pub const PATIENT: &str = "waitTimeMillsInSendQueue = \"1h\"\nosPageCacheBusyTimeOutMills = \"1h\"\n";

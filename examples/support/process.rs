@@ -2,7 +2,7 @@
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, Command, Stdio};
 
 use mqcontainer::config::Config;
 use mqcontainer::container::{self, Exit};
@@ -28,30 +28,16 @@ pub struct Process {
 }
 
 impl Process {
-    /// Runs `command`, which runs a container, and waits until all its brokers serve.
-    pub fn start(command: &mut Command) -> Outcome<Process> {
-        let (process, table) = Process::begin(command)?;
-        let last = table.lines().last().and_then(|last| last.split_once(" brokers serve after "));
-        match last.and_then(|(serving, _)| serving.split_once(" of ")) {
-            Some((serving, all)) if serving == all => Ok(process),
-            _ => Err(format!("not all brokers serve:\n{table}").into()),
-        }
-    }
-
-    /// The same without asking how many serve: a group may elect its leader a little later. Returns what the program said too.
+    /// Runs `command`, which runs a container, and waits for its startup summary. Returns the output so far too. A
+    /// DLedger group may elect its leader a little later.
     pub fn begin(command: &mut Command) -> Outcome<(Process, String)> {
-        Process::until_it_says(command, " brokers serve after ")
-    }
-
-    /// Runs any program, and waits for a line with these words.
-    pub fn until_it_says(command: &mut Command, words: &str) -> Outcome<(Process, String)> {
         let mut child = command.stdout(Stdio::piped()).spawn()?;
         let stdout = child.stdout.take();
         let process = Process { child };
         let mut lines = BufReader::new(stdout.ok_or("no stdout")?);
         let mut table = String::new();
         while lines.read_line(&mut table)? > 0 {
-            if table.lines().last().is_some_and(|last| last.contains(words)) {
+            if table.lines().last().is_some_and(|last| last.contains(" brokers serve after ")) {
                 return Ok((process, table));
             }
         }
@@ -67,24 +53,9 @@ impl Process {
 
     /// SIGTERM, and a clean end.
     pub fn stop(mut self) -> Outcome<()> {
-        self.signal(Signal::TERM)?;
+        rustix::process::kill_process(Pid::from_child(&self.child), Signal::TERM)?;
         let status = self.child.wait()?;
         if status.success() { Ok(()) } else { Err(format!("not a clean stop: {status}").into()) }
-    }
-
-    /// Its end, which somebody has asked for.
-    pub fn ended(mut self) -> Outcome<ExitStatus> {
-        Ok(self.child.wait()?)
-    }
-
-    /// Its name in /proc.
-    pub fn pid(&self) -> u32 {
-        self.child.id()
-    }
-
-    /// Sends it a signal.
-    pub fn signal(&self, signal: Signal) -> Outcome<()> {
-        Ok(rustix::process::kill_process(Pid::from_child(&self.child), signal)?)
     }
 }
 

@@ -1,7 +1,8 @@
-//! What the examples and the tests of the container share: a container on free ports in a temporary folder, and a small client
-//! on the program's own remoting. Applications use RocketMQ's clients instead.
-#![allow(dead_code, reason = "no user needs all of it")]
-#![allow(clippy::disallowed_methods, reason = "examples and tests stand outside of the program")]
+//! Code that several test targets share: a container on free ports in a temporary directory, a small client built on
+//! mqcontainer's own remoting layer, and child processes. The examples have a smaller counterpart in `examples/support`,
+//! so that they can be copied out of this repository.
+#![allow(dead_code, reason = "no target needs all of it")]
+#![allow(clippy::disallowed_methods, reason = "tests stand outside of the program")]
 
 pub mod chance;
 pub mod ports;

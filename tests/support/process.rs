@@ -1,26 +1,11 @@
 //! A container in a process of its own, which can be killed.
 
 use std::io::{BufRead, BufReader};
-use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 
-use mqcontainer::config::Config;
-use mqcontainer::container::{self, Exit};
-use mqcontainer::observe::logs;
 use rustix::process::{Pid, Signal};
 
 use super::Outcome;
-
-/// What `mqcontainer -c FILE` does, for an example that starts itself again.
-pub fn run_container(file: &Path) -> Outcome<()> {
-    logs::start(Some("error"), None)?;
-    let outside = container::outside();
-    let (config, _warnings) = Config::load(file, &std::fs::read(file)?, &outside)?;
-    match container::run(config, outside) {
-        Exit::Clean => Ok(()),
-        exit => Err(format!("{exit:?}").into()),
-    }
-}
 
 /// A running process; its end ends it.
 pub struct Process {

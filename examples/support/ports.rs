@@ -1,9 +1,0 @@
-//! Ports that nobody else takes: examples, tests and benches of this package run side by side, in many processes.
-
-/// A port that is free together with those at these distances, for as long as this process runs.
-pub fn claim(distances: &[i32]) -> u16 {
-    match mqcontainer::env::claim_port(distances) {
-        Ok(port) => port,
-        Err(error) => panic!("{error}"),
-    }
-}
