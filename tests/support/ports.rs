@@ -2,6 +2,8 @@
 
 /// A port that is free together with those at these distances, for as long as this process runs.
 pub fn claim(distances: &[i32]) -> u16 {
+    // Each claimed port keeps a file open until the process ends, and one process runs hundreds of tests.
+    mqcontainer::env::raise_file_limit();
     match mqcontainer::env::claim_port(distances) {
         Ok(port) => port,
         Err(error) => panic!("{error}"),

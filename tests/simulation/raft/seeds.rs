@@ -67,9 +67,6 @@ fn seeds_that_once_failed() {
 #[test]
 fn planted_bugs_are_caught() {
     let wanted = std::env::var("RAFT_BUG").ok();
-    let hook = std::panic::take_hook();
-    // A violation that is a panic of the core is expected here.
-    std::panic::set_hook(Box::new(|_| {}));
     let mut missed = Vec::new();
     for bug in Bug::ALL {
         let seeds = match (&wanted, bug.first_seed()) {
@@ -84,6 +81,5 @@ fn planted_bugs_are_caught() {
                 .push(format!("{bug:?} is not caught by seeds {seeds:?}; RAFT_BUG={bug:?} looks for one that does")),
         }
     }
-    std::panic::set_hook(hook);
     assert!(missed.is_empty(), "{missed:#?}");
 }
