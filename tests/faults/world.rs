@@ -3,10 +3,9 @@
 //! Whatever it starts and whatever interfaces it makes end with it, by the kernel's hand, so nothing is left to clean up after a
 //! failure. Named namespaces (`ip netns`) would outlive a test that is killed, and need root.
 
-use std::io::Write;
 use std::process::Command;
 
-use crate::support::Outcome;
+use crate::support::{Outcome, skip};
 
 /// Set in the world.
 const INSIDE: &str = "CLUSTER_WORLD";
@@ -16,15 +15,14 @@ const OWN: [&str; 5] = ["--net", "--pid", "--fork", "--kill-child", "--mount-pro
 /// For those who are not root outside.
 const OWN_ROOT: [&str; 2] = ["--user", "--map-root-user"];
 
-/// Runs `body`, which is the test of this name, in a world of its own. A machine that does not allow it, or that lacks unshare or ip, is
-/// told in one line and is no failure.
+/// Runs `body`, which is the test of this name, in a world of its own. A machine that does not allow it, or that lacks unshare or ip, skips
+/// the test.
 pub fn of_its_own(test: &str, body: impl FnOnce() -> Outcome<()>) -> Outcome<()> {
     if std::env::var_os(INSIDE).is_some() {
         return body();
     }
     let Some(mut command) = unshare() else {
-        // Not eprintln: the line is to be seen although the test passes.
-        writeln!(std::io::stderr(), "SKIPPED: {test}: this machine allows no network namespaces with TUN interfaces")?;
+        skip("needs `unshare`, `ip`, and permission to create network namespaces with TUN interfaces");
         return Ok(());
     };
     let output =

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::run::Running;
-use crate::server::{Broker, Peer, Server, free_ports, peer};
+use crate::server::{Broker, Peer, Server, free_ports, peer, skip_with_java_peer};
 use crate::{run, toolchain};
 
 /// The number of members.
@@ -27,7 +27,7 @@ fn members(name: &'static str, directory: &Path) -> Vec<Broker> {
 
 #[test]
 fn java_clients_go_on_when_the_leader_is_killed_during_sends() {
-    if peer() == Peer::Java {
+    if skip_with_java_peer() {
         return;
     }
     let Some(java) = toolchain::java() else { return };
@@ -71,7 +71,7 @@ fn java_clients_go_on_when_the_leader_is_killed_during_sends() {
 
 #[test]
 fn mqadmin_adds_asks_and_removes_members() {
-    if peer() == Peer::Java {
+    if skip_with_java_peer() {
         return;
     }
     let Some(java) = toolchain::java() else { return };

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::{Duration, Instant, SystemTime};
 
-use crate::server::{Broker, Peer, Server, free_ports, peer};
+use crate::server::{Broker, Peer, Server, free_ports, skip_with_java_peer};
 use crate::toolchain::Java;
 use crate::{run, toolchain};
 
@@ -18,7 +18,7 @@ const NAME: &str = "broker-a";
 
 #[test]
 fn a_dledger_log_of_java_becomes_an_ordinary_one() {
-    if peer() == Peer::Java {
+    if skip_with_java_peer() {
         return;
     }
     let Some(java) = toolchain::java() else { return };

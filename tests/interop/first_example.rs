@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::run::Running;
-use crate::server::{Peer, Server, peer};
+use crate::server::{Server, skip_with_java_peer};
 use crate::toolchain;
 
 /// Messages the example sends.
@@ -35,7 +35,7 @@ fn the_grpc_client_receives_what_it_sent() {
 
 /// What the example in this folder prints.
 fn run(example: &str, program: &str) -> Option<String> {
-    if peer() == Peer::Java {
+    if skip_with_java_peer() {
         return None;
     }
     toolchain::java()?;

@@ -1,12 +1,12 @@
 //! Our brokers registered at a Java NameServer and used through it.
 
-use crate::server::{Broker, Peer, Server, peer};
+use crate::server::{Broker, Server, skip_with_java_peer};
 use crate::{run, toolchain};
 
 #[test]
 fn brokers_are_used_through_a_java_namesrv() {
     let Some(java) = toolchain::java() else { return };
-    if peer() == Peer::Java {
+    if skip_with_java_peer() {
         return;
     }
     let directory = tempfile::tempdir().unwrap();

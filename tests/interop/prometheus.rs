@@ -24,7 +24,7 @@ use mqcontainer::protocol::headers::send::{SendBackRequest, SendResponse};
 use mqcontainer::protocol::message_id;
 use serde_json::Value;
 
-use crate::server::{Peer as Implementation, free_ports, peer};
+use crate::server::{free_ports, skip_with_java_peer};
 use crate::support::{DEADLINE, Outcome, Peer, get, send_command, until};
 use crate::toolchain;
 
@@ -296,7 +296,7 @@ impl Broker {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_prometheus_loses_nothing_while_brokers_come_and_go() -> Outcome<()> {
-    if peer() != Implementation::Ours || !toolchain::present("prometheus", "--version") {
+    if skip_with_java_peer() || !toolchain::present("prometheus", "--version") {
         return Ok(());
     }
     let folder = tempfile::tempdir()?;

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::run::{Killed, jvm, tail};
-use crate::support::ports;
+use crate::support::{ports, skip};
 use crate::toolchain::Java;
 
 /// Short levels, so that retries and delays end soon; the last is long enough to kill a broker meanwhile. As an option the clients
@@ -39,6 +39,15 @@ pub fn peer() -> Peer {
         Ok(other) => panic!("INTEROP_PEER={other}: only java is known"),
         Err(_) => Peer::Ours,
     }
+}
+
+/// For tests that only apply to mqcontainer: with `INTEROP_PEER=java`, reports the test as skipped and returns true.
+pub fn skip_with_java_peer() -> bool {
+    let is_java = peer() == Peer::Java;
+    if is_java {
+        skip("does not apply to INTEROP_PEER=java");
+    }
+    is_java
 }
 
 /// One broker of a server. The port stays the same when the server is started again: message ids carry it.

@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
+use crate::support::skip;
+
 /// Class paths of the built Java programs.
 pub struct Java {
     pub client_5_5_0: String,
@@ -14,22 +16,23 @@ pub struct Java {
 
 /// The Java programs, or `None` where java or mvn are missing.
 pub fn java() -> Option<&'static Java> {
-    static JAVA: OnceLock<Option<Java>> = OnceLock::new();
-    JAVA.get_or_init(|| (present("java", "-version") && present("mvn", "-v")).then(build_java)).as_ref()
+    static JAVA: OnceLock<Java> = OnceLock::new();
+    (JAVA.get().is_some() || (present("java", "-version") && present("mvn", "-v")))
+        .then(|| JAVA.get_or_init(build_java))
 }
 
 /// The Go program, or `None` where go is missing.
 pub fn go() -> Option<&'static Path> {
-    static GO: OnceLock<Option<PathBuf>> = OnceLock::new();
-    GO.get_or_init(|| present("go", "version").then(build_go)).as_deref()
+    static GO: OnceLock<PathBuf> = OnceLock::new();
+    (GO.get().is_some() || present("go", "version")).then(|| GO.get_or_init(build_go).as_path())
 }
 
+/// Whether `tool` runs with the argument `version`. If it does not, the calling test is reported as skipped.
 pub fn present(tool: &str, version: &str) -> bool {
     let found = Command::new(tool).arg(version).stdout(Stdio::null()).stderr(Stdio::null()).status();
     let present = found.is_ok_and(|status| status.success());
     if !present {
-        assert!(std::env::var("CI").as_deref() != Ok("true"), "CI needs {tool} for the interop tests");
-        eprintln!("SKIPPED: {tool} is not installed, so the tests that need it did not run");
+        skip(&format!("{tool} is not installed"));
     }
     present
 }

@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use crate::run::Running;
-use crate::server::{Broker, Peer, Server, free_ports, peer};
+use crate::server::{Broker, Server, free_ports, skip_with_java_peer};
 use crate::toolchain;
 
 const SIZE: usize = 3;
@@ -66,7 +66,7 @@ fn text(number: usize, all: &[Ports], folder: &Path) -> String {
 
 #[test]
 fn an_application_loses_nothing_while_three_containers_are_upgraded() {
-    if peer() == Peer::Java {
+    if skip_with_java_peer() {
         return;
     }
     let Some(java) = toolchain::java() else { return };

@@ -11,6 +11,7 @@ pub mod store;
 pub mod tls;
 
 use std::error::Error;
+use std::io::Write;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -380,3 +381,13 @@ pub async fn until<F: Future<Output = bool>>(what: &str, mut condition: impl FnM
 
 /// Keys of a broker that refuses no send because the machine has stood still for a moment.
 pub const PATIENT: &str = "waitTimeMillsInSendQueue = \"1h\"\nosPageCacheBusyTimeOutMills = \"1h\"\n";
+
+/// Reports that the calling test, or a part of it, cannot run on this machine. With `CI=true` the test fails instead.
+pub fn skip(reason: &str) {
+    assert!(std::env::var("CI").as_deref() != Ok("true"), "no test may be skipped with CI=true: {reason}");
+    // The harness names a test's thread after the test.
+    let thread = std::thread::current();
+    let line = format!("SKIPPED {}: {reason}\n", thread.name().unwrap_or("a test"));
+    // The harness captures `eprintln!` and discards the output of a test that passes, but it does not capture this.
+    let _stderr_is_closed = std::io::stderr().write_all(line.as_bytes());
+}

@@ -14,7 +14,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::hostile::program::Program;
-use crate::support::{DEADLINE, Outcome, Peer};
+use crate::support::{DEADLINE, Outcome, Peer, skip};
 
 /// Frames that are begun and not finished.
 const HALF_FRAMES: usize = 200;
@@ -156,10 +156,7 @@ pub async fn idle_connections(program: &Program) -> Outcome<Option<Vec<TcpStream
     let needed = IDLE_CONNECTIONS as u64 + OTHER_FILES;
     let mut limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
     if limit.maximum.is_some_and(|hard| hard < needed) {
-        eprintln!(
-            "SKIPPED: {IDLE_CONNECTIONS} idle connections need {needed} files, ulimit -Hn is {:?}",
-            limit.maximum
-        );
+        skip(&format!("{IDLE_CONNECTIONS} idle connections need {needed} files, ulimit -Hn is {:?}", limit.maximum));
         return Ok(None);
     }
     if limit.current.is_some_and(|soft| soft < needed) {

@@ -11,6 +11,7 @@ use tempfile::TempDir;
 
 use super::client::*;
 use super::*;
+use crate::support::skip;
 
 const MANUAL: &str = include_str!("../../../../docs/load-balancers.md");
 
@@ -77,10 +78,7 @@ fn installed(name: &str) -> Option<PathBuf> {
     let folders = std::env::split_paths(&path).chain([Path::new("/usr/sbin").to_owned()]);
     let program = folders.map(|folder| folder.join(name)).find(|program| program.is_file());
     if program.is_none() {
-        assert!(std::env::var("CI").as_deref() != Ok("true"), "CI needs {name} for the tests of load balancers");
-        // Not `eprintln!`, whose output the test harness hides.
-        let notice = format!("SKIPPED: {name} is not installed, the Proxy was not tested behind it\n");
-        std::io::Write::write_all(&mut std::io::stderr(), notice.as_bytes()).unwrap();
+        skip(&format!("{name} is not installed"));
     }
     program
 }
