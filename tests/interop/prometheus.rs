@@ -312,7 +312,8 @@ async fn a_prometheus_loses_nothing_while_brokers_come_and_go() -> Outcome<()> {
     prometheus.until("sum(mqcontainer_broker_up)", 5.0).await;
     prometheus.until("sum(mqcontainer_replicas_in_sync)", 1.0).await;
     let all_there = Instant::now();
-    let _sends = fleet.bench("send", "orders", &["--rate", "900", "--connections", "2"])?;
+    until_routed(&client, &fleet, "TBW102").await;
+    let sends = fleet.bench("send", "orders", &["--rate", "900", "--connections", "2"])?;
     prometheus.until("count(rate(rocketmq_messages_in_total{topic=\"orders\"}[10s]) > 0)", 4.0).await;
     let billing = fleet.bench("consume", "orders", &["--group", "billing"])?;
     let _shipping = fleet.bench("consume", "orders", &["--group", "shipping"])?;
@@ -337,7 +338,10 @@ async fn a_prometheus_loses_nothing_while_brokers_come_and_go() -> Outcome<()> {
     prometheus.until_alert("LagGrowing", true, ("consumer_group", "billing")).await;
     prometheus.answers_as_the_page_says().await?;
 
-    drop(taken);
+    // The backlog stops growing here, so that even a slow consumer catches up.
+    drop((taken, sends));
+    until_routed(&client, &fleet, "orders").await;
+    let _sends = fleet.bench("send", "orders", &["--rate", "40", "--connections", "2"])?;
     let _billing = fleet.bench("consume", "orders", &["--group", "billing"])?;
     assert_eq!(client.add_broker(&admin, &slave.conf).await?.code, 0);
     assert_eq!(client.remove_broker(&admin, "d").await?.code, 0);
@@ -350,6 +354,17 @@ async fn a_prometheus_loses_nothing_while_brokers_come_and_go() -> Outcome<()> {
     prometheus.until("sum(mqcontainer_broker_up)", 6.0).await;
     prometheus.took_everything(&killed, all_there).await?;
     prometheus.saw_counters_go_back_only_with_restarts(&killed).await
+}
+
+/// Waits until the route of `topic` has all four initial masters. `mqcontainer bench` reads the route only once, so it
+/// would never send to or consume from a broker that registers after its start.
+async fn until_routed(client: &Peer, fleet: &Fleet, topic: &str) {
+    let namesrv = format!("127.0.0.1:{}", fleet.namesrv);
+    until(&format!("a, b, c and e are in the route of {topic}"), || async {
+        let masters = client.route(&namesrv, topic).await.unwrap_or_default();
+        masters.iter().map(|(name, _)| name.as_str()).eq(["a", "b", "c", "e"])
+    })
+    .await;
 }
 
 /// A consumer gives a message up.
