@@ -14,7 +14,7 @@
 //! ```
 //!
 //! `INTEROP_PEER=java cargo test --test interop` runs the same scenarios against Java itself, which is how we know that they
-//! are right. Without java, mvn, go or prometheus the tests say so and pass; with CI=true they fail.
+//! are right. Without java, mvn, go or prometheus the tests print SKIPPED and pass; with CI=true they fail.
 
 #![allow(clippy::disallowed_methods, reason = "tests start processes and poll them")]
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed expectation is a failed test, in helpers too")]
