@@ -19,8 +19,6 @@ pub mod figures;
 pub mod flood;
 pub mod generator;
 pub mod machine;
-#[path = "../../tests/support/ports.rs"]
-pub mod ports;
 pub mod process;
 pub mod replicated;
 pub mod scrape;

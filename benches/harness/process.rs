@@ -5,9 +5,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use mqcontainer::env::{Program, Usage};
-
-use super::ports;
+use mqcontainer::env::{Program, Usage, claim_port};
 
 /// A child that does not outlive its owner.
 pub struct Process {
@@ -81,7 +79,7 @@ impl Process {
 
 /// A free port with its neighbours two below and one above, which a broker takes too.
 pub fn free_port() -> u16 {
-    ports::claim(&[-2, 0, 1])
+    claim_port(&[-2, 0, 1]).unwrap()
 }
 
 /// The class path of stock servers and the load program, built by Maven.

@@ -14,7 +14,6 @@
 
 #![allow(clippy::disallowed_methods, reason = "a bench starts processes and waits for them")]
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a bench that cannot go on ends")]
-#![allow(clippy::duplicate_mod, reason = "harness and support each take their ports from one file")]
 
 #[path = "../harness/mod.rs"]
 mod harness;
