@@ -1,4 +1,4 @@
-//! What the parts of a broker still need of its log, as retention is told (`store/needed.rs`).
+//! What the parts of a broker still need of its log, as retention is told (`store/retention/pins.rs`).
 
 use super::action::AfterAppend;
 use super::consumption::Consumption;

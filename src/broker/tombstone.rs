@@ -1,4 +1,4 @@
-//! Deleting a topic appends a tombstone, which cancels the topic's timers, delayed messages and open transactions (`store/tombstones.rs`).
+//! Deleting a topic appends a tombstone, which cancels the topic's timers, delayed messages and open transactions (`store/consume_queue/tombstones.rs`).
 //!
 //! A DLedger leader appends it together with the change of the table (`raft/tables.rs`). Any other master appends it here. The response waits until it is on
 //! disk and replicated (`pop/admin_answers.rs`).

@@ -8,7 +8,7 @@ use metrics::SharedString;
 use serde_json::{Value, json};
 
 use super::StartError;
-use super::status::role_word;
+use super::supervisor::status::role_word;
 use crate::config;
 use crate::controller::{self, Appends, COMMIT_BOUNDS_MILLIS, GroupStatus, Status};
 use crate::dispatch::{self, Admission, AdmissionLimits, Dispatch, Opened, Rpc};

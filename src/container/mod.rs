@@ -28,33 +28,17 @@
 //! broker ends no other and not the process; a failed start or addition leaves nothing behind.
 //! Must not know: what a broker does with a request, how messages are stored.
 
-mod announce;
+mod admin;
+mod api;
 mod controller;
-mod descriptors;
-mod embedding;
+mod dledger;
 mod error;
-mod figures;
-mod folders;
-mod group_member;
-mod hosts;
-mod lifecycle;
-mod machine;
-mod opening;
-mod pages;
-mod patience;
-mod peers;
-mod ports;
+mod http;
 mod process;
-mod requests;
-mod restart;
-mod scrape;
 mod shared;
-mod status;
 mod supervisor;
-mod table;
 #[cfg(test)]
 mod tests;
-mod titles;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -64,7 +48,7 @@ use crate::config::{Config, Outside};
 use crate::dispatch::{Admission, AdmissionLimits, Dispatch, Opened};
 use crate::env::{Env, Tasks};
 use crate::namesrv;
-use crate::observe::http;
+use crate::observe::http::{Bound, Server};
 use crate::protocol::requests::Port;
 use crate::proxy::Proxy;
 use crate::remoting::{Client, Limits, Service, Transport};
@@ -72,20 +56,20 @@ use crate::remoting::{Client, Limits, Service, Transport};
 use crate::cluster::masters::Masters;
 use crate::cluster::members::Members;
 use crate::cluster::registration::Registrar;
+use admin::Requests;
 use controller::Controller;
-use requests::Requests;
-use scrape::Scrape;
+use http::scrape::Scrape;
 use shared::Shared;
 
 #[doc(hidden)]
 pub use crate::cluster::registration;
-pub use embedding::{Addresses, Configuration, NotReady};
+pub use api::{Addresses, Configuration, NotReady};
 pub use error::{Error, FolderError, StartError};
-pub use folders::check_folders;
-pub use machine::{environment, outside};
+pub use process::host::{environment, outside};
 pub use process::{Exit, Outcome, run, run_to_end};
-pub use status::{BrokerStatus, Serving, State};
 pub use supervisor::Supervisor;
+pub use supervisor::status::{BrokerStatus, Serving, State};
+pub use supervisor::store_dirs::check_folders;
 
 /// Owner of the container's own ports.
 const OWNER: &str = "container";
@@ -103,7 +87,7 @@ pub struct Container {
     members: Members,
     namesrv: Option<NameServer>,
     controller: Option<(Controller, Opened)>,
-    http: Option<http::Server>,
+    http: Option<Server>,
     proxy: Option<Proxy>,
     /// None when the process was started with the file of a broker or a NameServer.
     ports: Option<[Opened; 2]>,
@@ -145,7 +129,7 @@ impl Container {
     /// Where HTTP is served, with the real port.
     #[must_use]
     pub fn http_address(&self) -> Option<SocketAddr> {
-        self.http.as_ref().map(http::Server::address)
+        self.http.as_ref().map(Server::address)
     }
 
     /// Stops everything in order.
@@ -189,7 +173,7 @@ async fn start(config: Config, outside: Outside, env: &Env) -> Result<Container,
     let dispatch = Dispatch::new(&transport, &env.tasks);
     let config = Arc::new(config);
 
-    let metrics = scrape::process_metrics(&config, env);
+    let metrics = http::scrape::process_metrics(&config, env);
 
     let namesrv = start_namesrv(&config, env, &transport, &dispatch).await?;
     let controller = match &config.controller {
@@ -212,9 +196,9 @@ async fn start(config: Config, outside: Outside, env: &Env) -> Result<Container,
     let supervisor = Supervisor::new(shared, Arc::clone(&config));
 
     let http = match &config.http {
-        Some(options) => Some(
-            http::Bound::to(options.listen).map_err(|source| StartError::Http { address: options.listen, source })?,
-        ),
+        Some(options) => {
+            Some(Bound::to(options.listen).map_err(|source| StartError::Http { address: options.listen, source })?)
+        }
         None => None,
     };
 
@@ -239,7 +223,7 @@ async fn start(config: Config, outside: Outside, env: &Env) -> Result<Container,
         Scrape::new(supervisor.clone(), registrar.clone(), (dispatch.clone(), members.clone()), env, &config, metrics);
     let scrape = scrape.with_proxy(proxy.as_ref().map(Proxy::figures));
     let scrape = scrape.with_controller(controller.as_ref().map(|(controller, _)| controller.clone()));
-    let pages = pages::Pages::new(supervisor.clone(), registrar.clone(), env, scrape);
+    let pages = http::routes::Pages::new(supervisor.clone(), registrar.clone(), env, scrape);
     let http = http.map(|bound| bound.serve(Arc::new(pages), &env.tasks));
     Ok(Container { supervisor, registrar, members, namesrv, controller, http, proxy, ports, tasks: env.tasks.clone() })
 }

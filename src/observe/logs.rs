@@ -20,7 +20,8 @@ use crate::env::{Output, RotatedFile};
 /// What is logged when nobody says.
 const DEFAULT: &str = "info";
 /// The same on a terminal: whoever sits there wants the table of brokers, and to see that they stop.
-const ON_TERMINAL: &str = "warn,mqcontainer::container::process=info";
+/// Targets match by prefix, so the submodule `fd_budget` is excluded explicitly.
+const ON_TERMINAL: &str = "warn,mqcontainer::container::process=info,mqcontainer::container::process::fd_budget=warn";
 
 /// How long the end of the process waits for a reader that takes nothing.
 const LAST_WORDS: Duration = Duration::from_millis(500);

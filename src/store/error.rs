@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::owner::Foreign;
+use super::files::owner::Foreign;
 use crate::env::is_disk_full;
 use crate::protocol::ids::PhysicalOffset;
 

@@ -5,24 +5,24 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::aside;
-use super::checkpoint::Checkpoint;
-use super::consume_queue::{Queue, TailsDue};
-use super::consume_queues::QueueFile;
-use super::cut::{self, CutDone};
-use super::durable;
+use super::commit_log::durable_offset;
+use super::commit_log::segments::Patience;
+use super::consume_queue::next_offsets::{self, Numbered};
+use super::consume_queue::queue::{Queue, TailsDue};
+use super::consume_queue::table::QueueFile;
 use super::error::{Error, ReadError};
 use super::index;
-use super::log::Patience;
-use super::numbers::{self, Numbered};
-use super::reserve;
+use super::recovery::checkpoint::Checkpoint;
+use super::replica::quarantine;
+use super::replica::truncate::{self, CutDone};
+use super::retention::disk_usage::{Survey, SurveyStart, survey};
+use super::retention::reserve;
 use super::shared::Shared;
-use super::survey::{Survey, SurveyStart, survey};
 use super::timers::{Step, Stepped};
 use crate::env::{DeviceId, Disk, File, LockGuard};
 use crate::protocol::ids::{Millis, PhysicalOffset};
 
-use super::append::Chunk;
+use super::commit_log::append::Chunk;
 
 /// More queue files than this are made durable by one sync of the file system instead of one each.
 const FILES_SYNCED_ONE_BY_ONE: usize = 64;
@@ -185,8 +185,8 @@ impl Job {
         let done = match self.work {
             Work::SyncLog { from, to, noted } => {
                 let synced = sync_log(shared, from, to);
-                let path = durable::path(&shared.options.store);
-                Done::SyncLog(synced.and_then(|()| if noted { durable::note(disk, &path, to) } else { Ok(()) }))
+                let path = durable_offset::path(&shared.options.store);
+                Done::SyncLog(synced.and_then(|()| if noted { durable_offset::note(disk, &path, to) } else { Ok(()) }))
             }
             Work::CreateSegment { base } => Done::CreateSegment(shared.log.create(base).map(|_| base)),
             Work::TakeMemory { file, range } => {
@@ -212,9 +212,9 @@ impl Job {
             Work::KeepEnds { position } => {
                 Done::KeepEnds(shared.queues.told.save(disk, &shared.queues).map(|()| position))
             }
-            Work::Count { from, to, deleted } => Done::Count(numbers::count(shared, from, to, &deleted)),
-            Work::SetAside { from, folder } => Done::SetAside(aside::keep(shared, disk, from, &folder)),
-            Work::CutBack { to, checkpoint } => Done::CutBack(cut::cut_back(shared, disk, to, checkpoint)),
+            Work::Count { from, to, deleted } => Done::Count(next_offsets::count(shared, from, to, &deleted)),
+            Work::SetAside { from, folder } => Done::SetAside(quarantine::keep(shared, disk, from, &folder)),
+            Work::CutBack { to, checkpoint } => Done::CutBack(truncate::cut_back(shared, disk, to, checkpoint)),
             Work::Wheel(step) => Done::Wheel(Box::new(step.run(disk))),
             Work::Stop(stop) => Done::Stop(stop.run(shared, disk)),
         };

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::prepared::Prepared;
+use super::commit_log::prepared::Prepared;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::record::{NewRecord, RecordView};
 use crate::protocol::sys_flag;

@@ -1,6 +1,6 @@
 //! What the store must be told.
 
-use super::owner::Owner;
+use super::files::owner::Owner;
 use crate::config::{DelayLevels, STORE_FILES, StoreOptions, Timers};
 
 /// Physical memory that is assumed when the shell does not say how much there is.

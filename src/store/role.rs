@@ -7,10 +7,10 @@
 //!             lead: when the next number of every queue is known
 //! ```
 
-use super::follow::Numbers;
+use super::consume_queue::next_offsets::Numbered;
+use super::dispatch::reput::Numbers;
 use super::job::Work;
-use super::numbers::Numbered;
-use super::raw::Stream;
+use super::replica::append::Stream;
 use super::store::{Event, Store};
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::record::BodyCrc;

@@ -5,18 +5,18 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use chrono::{Local, TimeZone};
 
-use super::blocks::Blocks;
-use super::consume_queues::Queues;
-use super::deletions::Deletions;
+use super::commit_log::segments::Log;
+use super::consume_queue::deleted_topics::Deletions;
+use super::consume_queue::end_offsets::Told;
+use super::consume_queue::table::Queues;
+use super::consume_queue::tombstones::Tombstones;
 use super::error::Error;
+use super::files::open_files::OpenFiles;
 use super::index::Index;
-use super::log::Log;
-use super::open_files::OpenFiles;
 use super::options::Options;
-use super::retention::Disks;
+use super::read::block_cache::Blocks;
+use super::retention::policy::Disks;
 use super::timers::Published;
-use super::told::Told;
-use super::tombstones::Tombstones;
 use crate::config::StoreOptions;
 use crate::env::{Disk, DiskSpace, Volume};
 use crate::protocol::ids::{Millis, PhysicalOffset};
@@ -49,7 +49,7 @@ pub(super) struct Shared {
     disks: Mutex<Disks>,
     /// The last write of the log found no space, or the disk is too full for more.
     pub(super) is_full: AtomicBool,
-    /// Copies of the owner's [`super::space::ByteLimits`].
+    /// Copies of the owner's [`super::retention::disk_limits::ByteLimits`].
     pub(super) sends_until: AtomicI64,
     pub(super) pending_until: AtomicI64,
     /// Retention waits for copies of what is needed below; 0 when it does not.

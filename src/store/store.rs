@@ -5,23 +5,23 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use super::admission::Admission;
-use super::ahead::Ahead;
-use super::append::Writer;
-use super::cut::Cut;
-use super::dispatch::Arrival;
+use super::commit_log::append::Writer;
+use super::commit_log::flush::Flush;
+use super::commit_log::prefault::Ahead;
+use super::dispatch::dispatcher::Arrival;
+use super::dispatch::reput::{Follow, News, Stuck};
 use super::error::{AppendError, Error};
-use super::flush::Flush;
-use super::follow::{Follow, News, Stuck};
 use super::job::{Done, Job, JobDone, Stop, Work, WriteTails};
 use super::message::{Append, Appended, Entry};
+use super::read::view::View;
 use super::recovery::Outcome;
+use super::replica::truncate::Cut;
+use super::retention::admission::Admission;
+use super::retention::disk_limits::Priority;
+use super::retention::maintenance::{TAIL_UNITS_MAX, Upkeep};
 use super::role::Role;
 use super::shared::Shared;
-use super::space::Priority;
 use super::timers::{self, Due};
-use super::upkeep::{TAIL_UNITS_MAX, Upkeep};
-use super::view::View;
 use crate::config::StoreOptions;
 use crate::env::{DeviceId, Disk, LockGuard};
 use crate::protocol::ids::{Millis, Moment, Now, PhysicalOffset};
@@ -84,7 +84,7 @@ pub struct Store {
     damaged: Option<PhysicalOffset>,
     lacks_messages: bool,
     has_lost_power: bool,
-    /// Up to where the ends are right that another broker has told (told.rs).
+    /// Up to where the ends are right that another broker has told (end_offsets.rs).
     pub(super) ends_known: Option<PhysicalOffset>,
 }
 
@@ -481,7 +481,7 @@ impl Store {
     /// Forgets a topic's queues; its records stay in the log until retention. After a crash it is only sure to be gone when
     /// [`Store::keep_deletions`] was done.
     pub fn delete_topic(&mut self, topic: &str) {
-        if super::layout::check_topic(topic).is_err() {
+        if super::files::layout::check_topic(topic).is_err() {
             return;
         }
         self.follow.forget_topic(topic, self.flush.written());

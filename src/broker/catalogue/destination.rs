@@ -8,7 +8,7 @@ use crate::broker::error::Error;
 use crate::broker::turn::Turn;
 use crate::protocol::ids::{PhysicalOffset, QueueId};
 
-/// Tombstones of this broker that the store may not have dispatched yet (`store/tombstones.rs`).
+/// Tombstones of this broker that the store may not have dispatched yet (`store/consume_queue/tombstones.rs`).
 #[derive(Debug, Default)]
 pub struct NewTombstones {
     /// The end of each one's record; none until it is written.

@@ -1,7 +1,7 @@
 //! Lite topics that nobody sends to expire, consumed or not (Java: `LiteLifecycleManager`).
 //!
 //! Only the leader decides, and it deletes nothing itself: it writes the decision to the journal, from which every
-//! replica carries it out (`store/lite_deletions.rs`).
+//! replica carries it out (`store/consume_queue/lite_deletions.rs`).
 
 use std::sync::Arc;
 

@@ -2,7 +2,7 @@
 //! messages of each in order.
 //!
 //! ```text
-//! send with __LITE_TOPIC --> store/lite.rs: a second queue --arrival--.
+//! send with __LITE_TOPIC --> store/consume_queue/lite.rs: a second queue --arrival--.
 //! subscriptions.rs  who wants which queue ----------------------------+--> hints: queues to look at, for each client
 //! leases.rs         what is handed out; it ends by acks or by time ---'      |
 //! popping.rs        a poll of that client --> lease --> read --> answer <----'

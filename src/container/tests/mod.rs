@@ -1,7 +1,7 @@
 //! The container from within.
 
-mod callers;
 mod escape;
+mod local_clients;
 
 use std::path::Path;
 

@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::error::Error;
-use super::open_files::{FileId, OpenFiles};
+use super::files::open_files::{FileId, OpenFiles};
 use crate::config::KeyIndex;
 use crate::env::{Disk, File, OpenMode};
 use crate::protocol::ids::{Millis, PhysicalOffset};

@@ -1,9 +1,9 @@
 //! Topics that were deleted shortly before a crash: their queues may be there still, whole or in part.
 
-use super::super::checkpoint::Checkpoint;
 use super::super::error::Error;
 use super::super::job;
 use super::super::shared::Shared;
+use super::checkpoint::Checkpoint;
 use crate::env::Disk;
 use crate::protocol::ids::PhysicalOffset;
 

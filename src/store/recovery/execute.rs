@@ -3,29 +3,29 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::super::checkpoint::Checkpoint;
-use super::super::consume_queue::{Numbering, Queue, TailsDue};
-use super::super::consume_queues::QueueFile;
-use super::super::dispatch::{self, Dispatched, Gap};
-use super::super::durable;
 use super::super::error::{Error, ReadError};
 use super::super::index;
 use super::super::job::{self, WriteTails};
-use super::super::log::Patience;
-use super::super::lost;
 use super::super::options::{Commits, Options};
-use super::super::record::{self, Found};
 use super::super::shared::{Shared, index_file_name};
-use super::super::told;
-use super::super::upkeep::TAIL_UNITS_MAX;
+use super::checkpoint::Checkpoint;
 use super::deleted;
 use super::index::load_index;
-use super::mending::{NextNumbers, Verdict};
+use super::lost_messages;
 use super::plan::{self, Evidence, Plan};
+use super::repair::{NextNumbers, Verdict};
 use super::{Phase, Progress};
 use crate::env::Disk;
 use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::protocol::record::{BLANK_SIZE, BodyCrc};
+use crate::store::commit_log::durable_offset;
+use crate::store::commit_log::record::{self, Found};
+use crate::store::commit_log::segments::Patience;
+use crate::store::consume_queue::end_offsets;
+use crate::store::consume_queue::queue::{Numbering, Queue, TailsDue};
+use crate::store::consume_queue::table::QueueFile;
+use crate::store::dispatch::dispatcher::{self, Dispatched, Gap};
+use crate::store::retention::maintenance::TAIL_UNITS_MAX;
 
 /// The log is read in pieces of this many bytes; progress is reported after each.
 const WINDOW_BYTES: usize = 4 << 20;
@@ -120,7 +120,7 @@ pub(super) fn execute(
     let plan = plan::plan(evidence);
     let (end, newest_time) = if plan.empty { recovery.start_empty()? } else { recovery.run(plan)? };
     let lost = &recovery.shared.options.store.lost_messages();
-    let lacks_messages = lost::any_from(recovery.disk, lost, PhysicalOffset(evidence.first))?;
+    let lacks_messages = lost_messages::any_from(recovery.disk, lost, PhysicalOffset(evidence.first))?;
     Ok(Outcome {
         shared: recovery.shared,
         end,
@@ -150,10 +150,10 @@ impl Recovery<'_> {
                 self.disk.sync_dir(&dir).map_err(Error::io("sync", &dir))?;
             }
         }
-        lost::forget(self.disk, &self.shared.options.store.lost_messages())?;
-        told::forget(self.disk, &self.shared.options.store.queue_ends())?;
+        lost_messages::forget(self.disk, &self.shared.options.store.lost_messages())?;
+        end_offsets::forget(self.disk, &self.shared.options.store.queue_ends())?;
         self.lower_checkpoint(PhysicalOffset(0))?;
-        durable::lower(self.disk, &durable::path(&self.shared.options.store), PhysicalOffset(0))?;
+        durable_offset::lower(self.disk, &durable_offset::path(&self.shared.options.store), PhysicalOffset(0))?;
         Ok((PhysicalOffset(0), Millis(0)))
     }
 
@@ -312,7 +312,7 @@ impl Recovery<'_> {
         record: &crate::protocol::record::RecordView<'_>,
         numbering: Numbering,
     ) -> Result<Result<(), Gap>, Error> {
-        match dispatch::dispatch(&self.shared, record, numbering, None) {
+        match dispatcher::dispatch(&self.shared, record, numbering, None) {
             Ok(Dispatched::Readable(mut enqueued)) => {
                 for enqueued in enqueued.lite.take().map(|lite| *lite).into_iter().chain([enqueued]) {
                     self.tail_units = self.tail_units.saturating_add_signed(enqueued.grown);
@@ -323,7 +323,7 @@ impl Recovery<'_> {
             Err(gap) => return Ok(Err(gap)),
         }
         let (topics, units): (Vec<_>, Vec<_>) =
-            dispatch::forget_gone(&self.shared, record, numbering).into_iter().unzip();
+            dispatcher::forget_gone(&self.shared, record, numbering).into_iter().unzip();
         if !topics.is_empty() {
             self.tail_units = self.tail_units.saturating_sub(units.iter().sum());
             self.shortened.retain(|queue| !queue.is_deleted());
@@ -424,7 +424,7 @@ impl Recovery<'_> {
         if self.checkpoint.queues_position > end {
             self.lower_checkpoint(end)?;
         }
-        durable::lower(self.disk, &durable::path(&self.shared.options.store), end)?;
+        durable_offset::lower(self.disk, &durable_offset::path(&self.shared.options.store), end)?;
         let log = &self.shared.log;
         let base = log.base_of(end);
         let file_end = base + log.segment_bytes();

@@ -3,35 +3,38 @@
 //! ```text
 //! scan: files, checkpoint --> plan: where to read the log from --> execute: queues loaded below that point,
 //!                                    ^                              log read and dispatched again from there
-//!                                    +------- queues incomplete ----+--> damage mended (mending), end found, what follows it erased
+//!                                    +------- queues incomplete ----+--> damage mended (repair), end found, what follows it erased
 //! ```
 //!
 //! Invariants: below the start of the plan all queues are whole; what lies behind the end of the log is erased, durably,
 //! before anything is appended, so that no later crash can bring it back; the checkpoint is lowered before bytes go.
 
-mod absent;
+pub(super) mod checkpoint;
+pub(super) mod corruption;
 mod deleted;
 mod execute;
 mod index;
-mod mending;
+pub(super) mod lost_messages;
+mod missing_log;
 mod plan;
+mod repair;
 mod scan;
 
-pub use absent::check_log;
 pub(super) use execute::Outcome;
 pub(super) use index::cut_index;
+pub use missing_log::check_log;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
-use super::aside::{forget_unfinished, give_way};
+use super::consume_queue::tombstones::Tombstones;
 use super::error::Error;
+use super::files::owner::claim;
 use super::options::Options;
-use super::owner::claim;
-use super::reserve;
-use super::space::PendingWork;
+use super::replica::quarantine::{forget_unfinished, give_way};
+use super::retention::disk_limits::PendingWork;
+use super::retention::reserve;
 use super::store::Store;
-use super::tombstones::Tombstones;
 use crate::env::{Disk, LockGuard};
 use crate::protocol::ids::Now;
 

@@ -1,6 +1,6 @@
 //! Where to read the log from. Pure.
 
-use super::super::checkpoint::Checkpoint;
+use super::checkpoint::Checkpoint;
 use crate::protocol::ids::{Millis, PhysicalOffset};
 
 /// What the scan found.
@@ -106,8 +106,8 @@ fn by_time(evidence: &Evidence) -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::checkpoint::Ours;
     use super::*;
+    use crate::store::recovery::checkpoint::Ours;
 
     /// Three files of 100 bytes, the oldest of which starts at 100.
     fn evidence(position: i64, messages: Option<i64>, at_checkpoint: AtCheckpoint) -> Evidence {

@@ -2,18 +2,18 @@
 
 use std::sync::Arc;
 
-use super::super::checkpoint::Checkpoint;
-use super::super::durable;
 use super::super::error::Error;
-use super::super::layout;
 use super::super::options::Options;
-use super::super::record::{self, Found};
 use super::super::shared::Shared;
-use super::super::view::store_time_of;
+use super::checkpoint::Checkpoint;
 use super::plan::{AtCheckpoint, Evidence};
 use crate::env::{Disk, OpenMode};
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::record::BodyCrc;
+use crate::store::commit_log::durable_offset;
+use crate::store::commit_log::record::{self, Found};
+use crate::store::files::layout;
+use crate::store::read::view::store_time_of;
 
 /// Bytes that hold the fixed part of any record.
 const HEAD_BYTES: usize = 91;
@@ -27,7 +27,7 @@ pub(super) fn scan(options: &Options, shared_disk: &Arc<dyn Disk>) -> Result<Evi
     let mut evidence = Evidence {
         crashed: disk.exists(&store.abort()),
         power_lost: super::has_lost_power(options, disk)?,
-        durable: durable::load(disk, &durable::path(store))?.max(checkpoint.queues_position),
+        durable: durable_offset::load(disk, &durable_offset::path(store))?.max(checkpoint.queues_position),
         first: segments.first().copied().unwrap_or(0),
         end: segments.last().map_or(0, |last| last + options.segment_bytes()),
         segment_bytes: options.segment_bytes(),

@@ -7,8 +7,8 @@ use std::path::PathBuf;
 
 use bytes::{Buf, BufMut};
 
+use super::delivery_gaps::Remarks;
 use super::progress::{Progress, Tick};
-use super::remarks::Remarks;
 use super::timer_log;
 use super::unit::{Place, Unit};
 use crate::env::Disk;

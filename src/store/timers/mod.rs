@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The log is the truth, of the timers and of what became of them. Every copy of it makes its own wheel, so whoever leads next, or this broker after
-//! a crash, goes on exactly where its log ends (torn.rs). Only what was delivered without such a record, by Java or by a slave that acts for its master, is
+//! a crash, goes on exactly where its log ends (partial_batch.rs). Only what was delivered without such a record, by Java or by a slave that acts for its master, is
 //! *heard* and kept in `config/timercheck`, until a leader has written it into the log.
 //!
 //! The files are Java's, and Java goes on with them. Those that Java has written to are made anew from the log. All work is done by one job at a time,
@@ -17,23 +17,23 @@
 //! stands behind the messages that it speaks of; the checkpoint speaks only of a log that is durable; a store without timers has no wheel.
 
 mod checkpoint;
-mod due;
-mod figures;
-mod owner;
+mod delivery_gaps;
+mod dequeue;
+mod metrics;
+mod partial_batch;
 mod progress;
-mod remarks;
+mod scheduler;
 mod slots;
 mod snapshot;
 mod timer_log;
-mod torn;
 mod unit;
 mod wheel;
 
 pub use checkpoint::Heard;
 pub(super) use checkpoint::cut_back;
-pub use due::{Delivery, Due, DueTimer};
-pub(super) use figures::Published;
-pub use figures::{BOUNDS_SECONDS, DELAY_BOUNDS_SECONDS, Figures, TopicTimers};
-pub(super) use owner::{Owner, Step, Stepped};
+pub use dequeue::{Delivery, Due, DueTimer};
+pub(super) use metrics::Published;
+pub use metrics::{BOUNDS_SECONDS, DELAY_BOUNDS_SECONDS, Figures, TopicTimers};
+pub use partial_batch::{OPENS_BATCH, origin};
 pub use progress::Progress;
-pub use torn::{OPENS_BATCH, origin};
+pub(super) use scheduler::{Owner, Step, Stepped};

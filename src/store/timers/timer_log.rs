@@ -12,8 +12,8 @@ use super::unit::{MAGIC_AT, MAGIC_DONE, Place, UNIT_BYTES, Unit};
 use crate::env::{Disk, File, OpenMode};
 use crate::protocol::record::BLANK_MAGIC;
 use crate::store::error::Error;
-use crate::store::layout;
-use crate::store::open_files::{FileId, OpenFiles};
+use crate::store::files::layout;
+use crate::store::files::open_files::{FileId, OpenFiles};
 use crate::store::shared::Shared;
 
 pub(super) const FOLDER: &str = "timerlog";

@@ -3,14 +3,14 @@
 use std::ops::RangeInclusive;
 
 use super::checkpoint::{Checkpoint, Escaped, Heard};
-use super::due::OpenTick;
-use super::figures::Figures;
+use super::delivery_gaps;
+use super::dequeue::OpenTick;
+use super::metrics::Figures;
+use super::partial_batch::OPENS_BATCH;
 use super::progress::{Progress, Tick};
-use super::remarks;
 use super::slots::{self, Slot, Slots};
 use super::snapshot::Snapshot;
 use super::timer_log::TimerLog;
-use super::torn::OPENS_BATCH;
 use super::unit::{Place, Unit};
 use crate::config::Timers;
 use crate::env::Disk;
@@ -246,7 +246,7 @@ impl Wheel {
 
     /// This slave leaves a timer to its master.
     pub(super) fn leaves_out(&mut self, unit: &Unit) {
-        remarks::include(&mut self.checkpoint.remarks.left, unit.tick.slot());
+        delivery_gaps::include(&mut self.checkpoint.remarks.left, unit.tick.slot());
     }
 
     /// It leads, so what it has left to its master is its own. Whether it has to be opened anew for that: the units are gone.
@@ -323,10 +323,10 @@ impl Wheel {
         let remarks = &mut self.checkpoint.remarks;
         // The copy began behind some timers, or they are damaged. They were stored before this one.
         if unit.offset > self.indexed {
-            remarks::include(&mut remarks.unseen, unit.stored.plus(self.options.delay_max_millis));
+            delivery_gaps::include(&mut remarks.unseen, unit.stored.plus(self.options.delay_max_millis));
         }
         if unit.is_rolled {
-            remarks::include(&mut remarks.rolled, unit.tick.slot());
+            delivery_gaps::include(&mut remarks.rolled, unit.tick.slot());
         }
     }
 

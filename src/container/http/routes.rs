@@ -1,0 +1,214 @@
+//! The pages of the HTTP endpoint.
+
+use std::fmt::Write;
+
+use serde_json::{Value, json};
+
+use crate::broker::RaftStatus;
+use crate::config::Role;
+use crate::env::Env;
+use crate::observe::exposition::Format;
+use crate::observe::http::{self, Making, Page, Question, Text};
+
+use super::scrape::Scrape;
+use crate::cluster::registration::{NameServerStatus, Registrar};
+use crate::container::supervisor::Supervisor;
+use crate::container::supervisor::status::{BrokerStatus, State, role_word};
+
+/// What the pages are made from.
+pub(crate) struct Pages {
+    supervisor: Supervisor,
+    registrar: Registrar,
+    env: Env,
+    scrape: Scrape,
+}
+
+const INDEX: &str = "\
+/metrics  every series, for Prometheus
+/livez    200 while the process lives
+/readyz   200 when every broker serves and lacks no messages, with what each is doing; /readyz?broker=NAME of one
+/brokers  the brokers as JSON
+";
+
+impl Pages {
+    pub(crate) fn new(supervisor: Supervisor, registrar: Registrar, env: &Env, scrape: Scrape) -> Pages {
+        Pages { supervisor, registrar, env: env.clone(), scrape }
+    }
+
+    /// A line for each broker, then one for each NameServer. Whether those answer does not decide readiness: a broker serves
+    /// its clients without them. `wanted` are the brokers of this name, or the one of this identity.
+    fn ready(&self, wanted: Option<&str>) -> Page {
+        let mut brokers = self.supervisor.brokers();
+        if let Some(wanted) = wanted {
+            brokers.retain(|broker| broker.identity.name == wanted || broker.identity.to_string() == wanted);
+            if brokers.is_empty() {
+                let body = format!("no broker {wanted} here; /readyz lists all\n");
+                return Page { status: 404, content_type: Page::TEXT, body: body.into() };
+            }
+        }
+        let now = self.env.clock.monotonic();
+        let mut all_serve = brokers.iter().all(|broker| broker.is_ready(now));
+        let mut body = String::new();
+        for broker in &brokers {
+            let detail = broker.detail(now);
+            let separator = if detail.is_empty() { "" } else { ": " };
+            write_line(&mut body, &format!("{} {}{separator}{detail}", broker.title(), broker.state.word()));
+        }
+        if let Some(controller) = &self.scrape.controller {
+            let (is_ready, line) = controller.readiness();
+            all_serve &= is_ready || wanted.is_some();
+            write_line(&mut body, &line);
+        }
+        for server in self.registrar.status() {
+            write_line(&mut body, &format!("NameServer {} {}", server.address, name_server(&server)));
+        }
+        Page { status: if all_serve { 200 } else { 503 }, content_type: Page::TEXT, body: body.into() }
+    }
+
+    fn brokers(&self) -> Page {
+        let now = self.env.clock.monotonic();
+        let servers = self.registrar.status();
+        let brokers: Vec<Value> = self
+            .supervisor
+            .brokers()
+            .iter()
+            .map(|broker| {
+                let registered: Vec<&str> = servers
+                    .iter()
+                    .filter(|server| server.registered.contains(&broker.identity))
+                    .map(|server| server.address.as_str())
+                    .collect();
+                broker_json(broker, &broker.detail(now), &registered)
+            })
+            .collect();
+        let mut page = json!({ "brokers": brokers });
+        if let Some(controller) = &self.scrape.controller {
+            page["controller"] = controller.json();
+        }
+        Page { status: 200, content_type: Page::JSON, body: format!("{page:#}\n").into() }
+    }
+}
+
+impl http::Pages for Pages {
+    fn page<'a>(&'a self, question: Question<'a>) -> Making<'a> {
+        Box::pin(async move {
+            let text = |body: &str| Page { status: 200, content_type: Page::TEXT, body: body.to_owned().into() };
+            match question.path {
+                "/" => Some(text(INDEX)),
+                "/livez" => Some(text("alive\n")),
+                "/readyz" => Some(self.ready(http::value_in(question.query, "broker").as_deref())),
+                "/brokers" => Some(self.brokers()),
+                "/metrics" => {
+                    let (format, content_type) = format(question.accept);
+                    let body = Text::Pieces(Box::new(self.scrape.page(format).await));
+                    Some(Page { status: 200, content_type, body })
+                }
+                _ => None,
+            }
+        })
+    }
+}
+
+/// OpenMetrics for who asks for it at least as much as for plain text.
+fn format(accept: &str) -> (Format, &'static str) {
+    let wanted = http::quality(accept, "application/openmetrics-text");
+    if wanted > 0.0 && wanted >= http::quality(accept, "text/plain") {
+        (Format::OpenMetrics, Page::OPEN_METRICS)
+    } else {
+        (Format::Text, Page::METRICS)
+    }
+}
+
+fn broker_json(broker: &BrokerStatus, detail: &str, registered: &[&str]) -> Value {
+    let mut json = json!({
+        "cluster": broker.identity.cluster,
+        "name": broker.identity.name,
+        "id": broker.identity.id.0,
+        "role": broker.configured_role(),
+        "address": broker.endpoint,
+        "store": broker.store.display().to_string(),
+        "state": broker.state.word(),
+        "detail": detail,
+        "restarts": broker.restarts,
+        "registered_at": registered,
+    });
+    if broker.role == Role::Slave {
+        json["master"] = json!(broker.upstream.address);
+        json["master_ha"] = json!(broker.upstream.ha_address);
+    }
+    if let Some(group) = &broker.group {
+        json["dledger"] = dledger_json(group, broker.standing.as_ref());
+        json["dledger"]["member"] = json!(broker.member.map(|member| member.to_string()));
+        json["dledger"]["id_for_clients"] = json!(broker.id_for_clients().0);
+    }
+    if let Some(replica) = broker.replica() {
+        json["controller"] = json!({
+            "replica": replica.id.map(|id| id.0),
+            "role": replica.role.as_str(),
+            "epoch": replica.epoch.0,
+            "master": replica.master.as_ref().map(|(id, _)| id.0),
+            "sync_state_set": replica.sync_state_set.iter().map(|id| id.0).collect::<Vec<_>>(),
+            "in_doubt": replica.in_doubt,
+            "leader": replica.controller.as_deref(),
+        });
+    }
+    if let Some(copying) = broker.copying() {
+        json["copy"] = json!({
+            "of": broker.original(),
+            "end": copying.end.0,
+            "bytes_behind": copying.behind(),
+            "caught_up": copying.has_caught_up,
+        });
+    }
+    if let State::Serving(serving) = &broker.state {
+        json["recovered_messages"] = json!(serving.recovered);
+        json["start_ms"] = json!(u64::try_from(serving.took.as_millis()).unwrap_or(u64::MAX));
+    }
+    json
+}
+
+/// A member of a DLedger group; no more than its name while it does not serve.
+fn dledger_json(group: &str, raft_status: Option<&RaftStatus>) -> Value {
+    let Some(raft_status) = raft_status else { return json!({ "group": group }) };
+    json!({
+        "group": group,
+        "role": role_word(raft_status.role),
+        "term": raft_status.term.0,
+        "leader": raft_status.leader.map(|leader| leader.to_string()),
+        "committed": raft_status.committed.0,
+        "elections_won": raft_status.elections,
+    })
+}
+
+fn name_server(server: &NameServerStatus) -> String {
+    let brokers = server.registered.len();
+    match (server.reachable, &server.last_error) {
+        (Some(true), _) => format!("answers, {brokers} brokers registered"),
+        (Some(false), Some((_, error))) => format!("does not answer: {error}"),
+        (Some(false), None) => "does not answer".to_owned(),
+        (None, _) => "not asked yet".to_owned(),
+    }
+}
+
+fn write_line(body: &mut String, line: &str) {
+    let wrote = writeln!(body, "{line}");
+    debug_assert!(wrote.is_ok(), "writing into a String does not fail");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_format_is_the_one_that_is_wanted_most() {
+        let check = |accept: &str, expected: Format| assert_eq!(format(accept).0, expected, "{accept}");
+        check("", Format::Text);
+        check("*/*", Format::Text);
+        check(
+            "application/openmetrics-text;version=1.0.0;q=0.5,text/plain;version=0.0.4;q=0.2,*/*;q=0.1",
+            Format::OpenMetrics,
+        );
+        check("text/plain;version=0.0.4;q=0.5,application/openmetrics-text;q=0.2", Format::Text);
+        check("application/openmetrics-text;q=0", Format::Text);
+    }
+}

@@ -1,0 +1,85 @@
+//! The table on stdout when everything has started, or tried to.
+
+use std::fmt::Write;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use crate::config::Config;
+
+use crate::container::supervisor::status::{BrokerStatus, State};
+
+/// Who serves where, and who does not and why.
+pub(crate) fn text(
+    config: &Config,
+    brokers: &[BrokerStatus],
+    http: Option<SocketAddr>,
+    now: Duration,
+    took: Duration,
+) -> String {
+    let mut out = String::new();
+    let mut line = |text: String| {
+        let wrote = writeln!(out, "{}", text.trim_end());
+        debug_assert!(wrote.is_ok(), "writing into a String does not fail");
+    };
+    let rows: Vec<[String; 6]> = std::iter::once(HEAD.map(str::to_owned)).chain(brokers.iter().map(row)).collect();
+    let widths: [usize; 6] =
+        std::array::from_fn(|column| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0));
+    for row in rows.iter().skip(usize::from(brokers.is_empty())) {
+        line(row.iter().zip(widths).map(|(cell, width)| format!("{cell:<width$}  ")).collect());
+    }
+    for broker in brokers {
+        let (word, detail) = (broker.state.word(), broker.state.detail(now));
+        if !broker.state.is_ready() && !detail.is_empty() {
+            line(format!("{} {word}: {detail}", broker.title()));
+        } else if let Some(replica) = broker.replica() {
+            line(format!("{}: {replica}", broker.title()));
+        }
+    }
+    let (bind, ports) = (config.container.bind, config.container.ports);
+    line(String::new());
+    if ports.are_open() {
+        line(format!("container   {}", SocketAddr::new(bind, ports.main)));
+    }
+    if let Some(namesrv) = &config.namesrv {
+        line(format!("NameServer  {}", SocketAddr::new(namesrv.bind, namesrv.port)));
+    }
+    if let Some(controller) = &config.controller {
+        line(format!("Controller  {}, {}", SocketAddr::new(controller.bind, controller.port()), controller.title()));
+    }
+    if let Some(http) = http {
+        line(format!("http        http://{http}/metrics /readyz /brokers"));
+    }
+    if let Some(proxy) = &config.proxy {
+        line(format!("Proxy       {} (gRPC)", SocketAddr::new(proxy.bind, proxy.grpc_port)));
+        if proxy.remoting_port != 0 {
+            line(format!("Proxy       {} (remoting)", SocketAddr::new(proxy.bind, proxy.remoting_port)));
+        }
+    }
+    let serving = brokers.iter().filter(|broker| broker.state.is_ready()).count();
+    line(format!("{serving} of {} brokers serve after {} ms", brokers.len(), took.as_millis()));
+    out
+}
+
+/// A member of a DLedger group is what its group has made of it.
+fn role(broker: &BrokerStatus) -> String {
+    if let Some(replica) = broker.replica() {
+        return format!("{} epoch {}", broker.role_now(), replica.epoch);
+    }
+    match &broker.standing {
+        Some(raft_status) => format!("{} term {}", broker.role_now(), raft_status.term),
+        None => broker.configured_role().to_owned(),
+    }
+}
+
+const HEAD: [&str; 6] = ["BROKER", "ROLE", "ADDRESS", "MESSAGES", "READY AFTER", "STORE"];
+
+fn row(broker: &BrokerStatus) -> [String; 6] {
+    let (messages, took) = match &broker.state {
+        State::Serving(serving) => {
+            let took = format!("{} ms", serving.took.as_millis());
+            (serving.messages.to_string(), serving.joining.as_ref().map_or(took, |_| "joining".to_owned()))
+        }
+        state => ("-".to_owned(), state.word().to_owned()),
+    };
+    [broker.title(), role(broker), broker.endpoint.clone(), messages, took, broker.store.display().to_string()]
+}

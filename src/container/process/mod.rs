@@ -1,0 +1,205 @@
+//! The process around a container: threads, signals, exit codes.
+
+pub(super) mod banner;
+pub(super) mod fd_budget;
+pub(super) mod host;
+pub(super) mod shutdown_deadline;
+
+use std::io;
+use std::time::Duration;
+
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+use crate::config::{Config, Outside};
+use crate::env::{Env, Output, ignores_hangup};
+use crate::observe::logs;
+
+use super::{Container, StartError, State};
+
+/// How a process ended, as [`run`] says it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Exit {
+    /// It was asked to end, and everything is on disk.
+    Clean,
+    /// It could not start.
+    NotStarted,
+    /// It was asked twice and did not wait for anything, or something could not be saved.
+    Forced,
+}
+
+/// How a process ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Outcome {
+    /// It was asked to end, and everything is on disk.
+    Clean,
+    /// It could not start.
+    NotStarted,
+    /// It was asked twice and did not wait for anything.
+    Forced,
+    /// It was asked to end, and something could not be saved; the log says what.
+    Unsaved,
+}
+
+/// How long the table at the start may take to be shown before nobody waits for it any more.
+const SHOWN_WITHIN: Duration = Duration::from_millis(500);
+
+/// Like [`run_to_end`], for programs that know three ends.
+#[must_use]
+pub fn run(config: Config, outside: Outside) -> Exit {
+    match run_to_end(config, outside) {
+        Outcome::Clean => Exit::Clean,
+        Outcome::NotStarted => Exit::NotStarted,
+        Outcome::Forced | Outcome::Unsaved => Exit::Forced,
+    }
+}
+
+/// Runs a container until SIGTERM, SIGINT or, unless that is ignored, SIGHUP.
+///
+/// The table of brokers goes to stdout when all of them have served or failed once.
+#[must_use]
+pub fn run_to_end(config: Config, outside: Outside) -> Outcome {
+    fd_budget::raise_limit(config.brokers.len(), config.container.limits.connections);
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        // One more, in reserve.
+        .worker_threads(config.container.worker_threads + 1)
+        .thread_name("worker")
+        .enable_all()
+        .build();
+    let (runtime, env) = match (runtime, host::environment(&config.container)) {
+        (Ok(runtime), Ok(env)) => (runtime, env),
+        (Err(error), _) | (_, Err(error)) => return not_started(&StartError::Threads(error)),
+    };
+    let outcome = runtime.block_on(serve(config, outside, &env));
+    // A recovery that was left behind may still hold a thread of the pool; nobody waits for it.
+    runtime.shutdown_background();
+    outcome
+}
+
+async fn serve(config: Config, outside: Outside, env: &Env) -> Outcome {
+    env.tasks.keep_reserve();
+    let mut signals = match Signals::listen() {
+        Ok(signals) => signals,
+        Err(error) => return not_started(&StartError::Threads(error)),
+    };
+    let shown = config.clone();
+    let began = env.clock.monotonic();
+    let container = match Container::start(config, outside, env).await {
+        Ok(container) => container,
+        Err(error) => return not_started(&error),
+    };
+    let asked = tokio::select! {
+        () = container.settled() => None,
+        name = signals.next() => Some(name),
+    };
+    let name = match asked {
+        Some(name) => name,
+        None => {
+            let now = env.clock.monotonic();
+            let mut brokers = container.supervisor().brokers();
+            let have_failed =
+                !brokers.is_empty() && brokers.iter().all(|broker| matches!(broker.state, State::Failed { .. }));
+            // The process is about to end, so nobody starts them again.
+            for broker in brokers.iter_mut().filter(|_| have_failed) {
+                broker.state.give_up();
+            }
+            print(&banner::text(&shown, &brokers, container.http_address(), now, now.saturating_sub(began)));
+            if have_failed {
+                container.stop().await;
+                return not_started(&StartError::NoBroker(brokers.len()));
+            }
+            signals.next().await
+        }
+    };
+    tracing::info!(signal = name, "stopping; a second signal ends the process at once");
+    let began = env.clock.monotonic();
+    tokio::select! {
+        unsaved = container.shutdown() => {
+            let took = env.clock.monotonic().saturating_sub(began);
+            for what in &unsaved {
+                tracing::error!("not saved: {what}");
+            }
+            match unsaved.is_empty() {
+                true => {
+                    tracing::info!(took_ms = took.as_millis(), "stopped");
+                    Outcome::Clean
+                }
+                false => {
+                    tracing::error!(took_ms = took.as_millis(), "stopped, but not everything was saved, see above");
+                    Outcome::Unsaved
+                }
+            }
+        }
+        name = signals.again(env) => {
+            tracing::warn!(signal = name, "ended without waiting; what was not synced is recovered at the next start");
+            Outcome::Forced
+        }
+    }
+}
+
+fn not_started(error: &StartError) -> Outcome {
+    logs::tell(&format!("error: {error}"));
+    Outcome::NotStarted
+}
+
+/// A stdout that nobody reads is no reason to end, and none to wait.
+fn print(text: &str) {
+    match Output::start("stdout", io::stdout(), |_| String::new()) {
+        Ok(stdout) => {
+            stdout.write(text.as_bytes());
+            stdout.flush(SHOWN_WITHIN);
+        }
+        Err(error) => tracing::debug!(%error, "the table was not printed"),
+    }
+}
+
+struct Signals {
+    terminate: Signal,
+    interrupt: Signal,
+    /// The terminal has gone; none when the process is to outlive it.
+    hangup: Option<Signal>,
+    /// With which a JVM shows its threads, and goes on.
+    quit: Signal,
+}
+
+/// One request to stop may arrive as several signals: `timeout`, a terminal and `cargo run` signal a process and its group.
+const SAME_REQUEST: Duration = Duration::from_millis(500);
+
+impl Signals {
+    /// A signal that is a second request.
+    async fn again(&mut self, env: &Env) -> &'static str {
+        let first = env.clock.monotonic();
+        loop {
+            let name = self.next().await;
+            if env.clock.monotonic().saturating_sub(first) >= SAME_REQUEST {
+                return name;
+            }
+        }
+    }
+
+    fn listen() -> io::Result<Signals> {
+        Ok(Signals {
+            hangup: (!ignores_hangup()).then(|| signal(SignalKind::hangup())).transpose()?,
+            terminate: signal(SignalKind::terminate())?,
+            interrupt: signal(SignalKind::interrupt())?,
+            quit: signal(SignalKind::quit())?,
+        })
+    }
+
+    async fn next(&mut self) -> &'static str {
+        loop {
+            let hangup = async {
+                match &mut self.hangup {
+                    Some(hangup) => hangup.recv().await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                _ = self.terminate.recv() => return "SIGTERM",
+                _ = self.interrupt.recv() => return "SIGINT",
+                _ = hangup => return "SIGHUP",
+                _ = self.quit.recv() => tracing::info!("SIGQUIT: there are no threads of a JVM to show; /brokers and /metrics say how it goes"),
+            }
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! From what a broker announces to what the NameServers are to know of it, and what they say to a new one.
+
+use std::sync::Arc;
+
+use crate::broker::action::Announcement;
+use crate::broker::{Members, Started};
+use crate::config;
+use crate::protocol::body::register::RegisterBrokerBody;
+use crate::protocol::body::topic::TopicConfigAndMapping;
+use crate::protocol::ids::BrokerIdentity;
+
+use crate::cluster::registration::{Membership, Registrar, Registration};
+
+/// What the NameServers are to know of a broker.
+pub(crate) fn registration(config: &config::Broker, started: &Started, online: bool) -> Registration {
+    let announcement: Announcement = started.announcements.borrow().clone();
+    let membership = Membership {
+        joining: !online,
+        heartbeat_every: config.registration.heartbeat_interval,
+        not_active_timeout: config.group.not_active_timeout,
+        member_period: config.group.member_period,
+        old_name_servers: config.group.old_name_servers,
+    };
+    let topics = TopicConfigAndMapping {
+        data_version: announcement.topics.data_version,
+        topic_config_table: announcement.topics.topic_config_table.clone(),
+        ..TopicConfigAndMapping::default()
+    };
+    Registration {
+        identity: config.identity.clone(),
+        id: announcement.identity.id,
+        address: config.client_endpoint(),
+        ha_address: config.ha_endpoint(),
+        zone: None,
+        group: config.group.acting_master.then_some(membership),
+        looks_for_others: started.looks_for_others,
+        period: config.registration.period,
+        timeout: config.registration.timeout,
+        force: config.registration.force,
+        body: RegisterBrokerBody { topic_config_serialize_wrapper: topics, ..RegisterBrokerBody::default() },
+    }
+}
+
+/// Why a master that began with nothing is not ready yet: others have its name, and it has not said what it makes of that.
+pub(super) fn others_named(own: &BrokerIdentity, started: &Started, registrar: &Registrar) -> Option<Arc<str>> {
+    let members = registrar.members();
+    let has_others = |Members(named): &Members| named.keys().any(|id| *id != own.id);
+    let is_alone = !started.looks_for_others || !members.borrow().get(own).is_some_and(has_others);
+    (!is_alone).then(|| "began with nothing, and looks at the others of its name".into())
+}

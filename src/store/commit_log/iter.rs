@@ -1,0 +1,97 @@
+//! Reading the log record by record, for jobs.
+
+use std::ops::{ControlFlow, Range};
+
+use bytes::Bytes;
+
+use super::record::{self, Found};
+use super::segments::Patience;
+use crate::protocol::ids::PhysicalOffset;
+use crate::protocol::record::{BodyCrc, RecordView};
+use crate::store::error::{Error, ReadError};
+use crate::store::read::view::View;
+use crate::store::recovery::corruption;
+use crate::store::shared::Shared;
+
+/// The log is read in pieces of this many bytes.
+const WINDOW_BYTES: usize = 1 << 20;
+
+impl View {
+    /// Shows the first records of a part of the log, about `bytes` of them, and says where to go on. The part begins with a record, or before the log.
+    ///
+    /// # Errors
+    /// Always [`ReadError::WouldBlock`] without patience; a failed read.
+    pub fn walk(
+        &self,
+        part: Range<PhysicalOffset>,
+        bytes: i64,
+        patience: Patience,
+        each: &mut dyn FnMut(&RecordView<'_>),
+    ) -> Result<PhysicalOffset, ReadError> {
+        if patience == Patience::CachedOnly {
+            return Err(ReadError::WouldBlock);
+        }
+        let from = part.start.max(self.log_range().0);
+        let next = walk(&self.shared, from, part.end, |record| {
+            each(record);
+            if record.physical_offset - from < bytes { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        });
+        // Retention may have been faster; else no step forward means that nothing whole is left.
+        let next = next.map_err(ReadError::Failed)?.max(self.log_range().0);
+        Ok(if next > from { next } else { part.end })
+    }
+}
+
+/// Shows all records that begin at `from` or behind it and end at `to` or before it, but those that are damaged; `from` must be the start of a
+/// record or of a file. Returns the end of the last one that was shown, or of the file if a blank follows it.
+pub(crate) fn walk(
+    shared: &Shared,
+    from: PhysicalOffset,
+    to: PhysicalOffset,
+    mut each: impl FnMut(&RecordView<'_>) -> ControlFlow<()>,
+) -> Result<PhysicalOffset, Error> {
+    let (mut position, mut window) = (from, Bytes::new());
+    while position < to {
+        let next = match record::find(&window, position, BodyCrc::Trust) {
+            Found::Record(record) => {
+                let next = position + i64::try_from(record.bytes.len()).unwrap_or(i64::MAX - position.0);
+                if next <= to && each(&record).is_break() {
+                    return Ok(next);
+                }
+                next
+            }
+            Found::Blank => PhysicalOffset(shared.log.base_of(position) + shared.log.segment_bytes()),
+            Found::Incomplete { needed } => match read(shared, position, needed)? {
+                Some(more) => {
+                    window = more;
+                    continue;
+                }
+                None => match corruption::find_behind(&shared.log, position, to)? {
+                    Some(behind) => behind,
+                    None => break,
+                },
+            },
+            Found::Invalid(_) => match corruption::find_behind(&shared.log, position, to)? {
+                Some(behind) => behind,
+                None => break,
+            },
+        };
+        if next > to {
+            break;
+        }
+        let taken = usize::try_from(next - position).unwrap_or(usize::MAX);
+        window = if taken < window.len() { window.slice(taken..) } else { Bytes::new() };
+        position = next;
+    }
+    Ok(position)
+}
+
+/// The bytes from a position on; none when its file or the log has fewer than needed.
+fn read(shared: &Shared, position: PhysicalOffset, needed: usize) -> Result<Option<Bytes>, Error> {
+    let end = shared.log.written();
+    match shared.log.read_up_to(position, end, needed.max(WINDOW_BYTES), Patience::MayBlock) {
+        Ok(bytes) => Ok(bytes.filter(|bytes| bytes.len() >= needed)),
+        Err(ReadError::Failed(error)) => Err(error),
+        Err(ReadError::WouldBlock) => Ok(None),
+    }
+}

@@ -1,0 +1,183 @@
+//! What a record is, for everybody who reads the log: recovery, dispatch, a copy of a master's bytes, an import.
+//!
+//! The rule is that of Java's `CommitLog.checkMessageAndReturnSize`, and PHYSICALOFFSET must be the position, so that bytes left over from
+//! an earlier life of the file are never taken for messages. Topic and properties are the client's: nothing that can stand in them makes
+//! a record less than one. Java's own CRC among the properties (`enabledAppendPropCRC`) is no exception, for clients send on what they have
+//! received, and Java does not look at it either.
+//!
+//! No CRC covers topic and properties, and after a power failure the body may be there and they not. Whether that can have happened only
+//! recovery knows; [`lacks_sector`] tells it what it could have happened to.
+
+use crate::protocol::ids::PhysicalOffset;
+use crate::protocol::record::{BodyCrc, RecordError, RecordView};
+
+/// Java's `PROPERTY_CRC32`, always the last property of a record that has it.
+const PROPERTY_CRC: &[u8] = b"__CRC32#";
+/// Name, separator, ten digits, separator: not covered by the CRC itself.
+const PROPERTY_CRC_BYTES: usize = 8 + 1 + 10 + 1;
+
+/// What stands at a position of the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Found<'a> {
+    /// A record.
+    Record(RecordView<'a>),
+    /// The file ends here; the log goes on in the next one.
+    Blank,
+    /// The bytes end before the record does.
+    Incomplete {
+        /// Bytes that must be there to decide.
+        needed: usize,
+    },
+    /// No record: the log ends here, or is damaged.
+    Invalid(Invalid),
+}
+
+/// Why bytes are no record of this position.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Invalid {
+    #[error(transparent)]
+    Record(#[from] RecordError),
+    #[error("it is the record of position {0}")]
+    Position(PhysicalOffset),
+}
+
+/// Looks at the bytes that start at `position`.
+pub(crate) fn find(bytes: &[u8], position: PhysicalOffset, crc: BodyCrc) -> Found<'_> {
+    match RecordView::parse(bytes, crc) {
+        Ok(record) if record.physical_offset != position => Found::Invalid(Invalid::Position(record.physical_offset)),
+        Ok(record) => Found::Record(record),
+        Err(RecordError::Blank { .. }) => Found::Blank,
+        Err(RecordError::NeedMore { needed, .. }) => Found::Incomplete { needed },
+        Err(error) => Found::Invalid(error.into()),
+    }
+}
+
+/// What a disk writes at once.
+const SECTOR_BYTES: usize = 512;
+
+/// Whether the part of the topic or of the properties in some sector is nothing but zeros: it was never written, or the client has sent it so.
+pub(crate) fn lacks_sector(record: &RecordView<'_>) -> bool {
+    let end = record.physical_offset + i64::try_from(record.bytes.len()).unwrap_or(0);
+    texts_lack_sector(end, record.topic.as_bytes(), record.properties)
+}
+
+/// The same of a record that ends there.
+pub(super) fn texts_lack_sector(end: PhysicalOffset, topic: &[u8], properties: &[u8]) -> bool {
+    let end = usize::try_from(end.0).unwrap_or(0);
+    let properties_at = end.saturating_sub(properties.len());
+    let topic_at = properties_at.saturating_sub(2 + topic.len());
+    let lost = |position: usize, part: &[u8]| {
+        let head = (SECTOR_BYTES - position % SECTOR_BYTES).min(part.len());
+        let (first, rest) = part.split_at(head);
+        let is_zero = |piece: &[u8]| !piece.is_empty() && piece.iter().all(|byte| *byte == 0);
+        is_zero(first) || rest.chunks(SECTOR_BYTES).any(is_zero)
+    };
+    lost(topic_at, topic) || lost(properties_at, properties)
+}
+
+/// The CRC that `enabledAppendPropCRC` adds, if the record has it and it holds: ten digits, the least significant first, over all that stands
+/// before it. Anything else of that name is a client's property.
+pub(crate) fn has_property_crc(record: &[u8]) -> bool {
+    let Some((before, last)) = record.split_last_chunk::<PROPERTY_CRC_BYTES>() else { return false };
+    *last == property_crc(before)
+}
+
+/// Makes the CRC at the end of a record right again after a change of other parts.
+pub(crate) fn renew_property_crc(record: &mut [u8]) {
+    if let Some((before, last)) = record.split_last_chunk_mut::<PROPERTY_CRC_BYTES>() {
+        *last = property_crc(before);
+    }
+}
+
+fn property_crc(before: &[u8]) -> [u8; PROPERTY_CRC_BYTES] {
+    let mut property = [0; PROPERTY_CRC_BYTES];
+    property[..PROPERTY_CRC.len()].copy_from_slice(PROPERTY_CRC);
+    property[PROPERTY_CRC.len()] = 1;
+    property[PROPERTY_CRC_BYTES - 1] = 2;
+    let mut crc = crc32fast::hash(before) & 0x7FFF_FFFF;
+    for digit in &mut property[PROPERTY_CRC.len() + 1..PROPERTY_CRC_BYTES - 1] {
+        *digit = b'0' + u8::try_from(crc % 10).unwrap_or(0);
+        crc /= 10;
+    }
+    property
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+
+    use super::*;
+    use crate::protocol::ids::{Millis, QueueId, QueueOffset};
+    use crate::protocol::record::{NewRecord, blank, encode, patch};
+
+    const POSITION: PhysicalOffset = PhysicalOffset(400);
+
+    fn sample(properties: &[u8]) -> BytesMut {
+        let host = "127.0.0.1:10911".parse().unwrap();
+        let record = NewRecord {
+            topic: "TopicTest",
+            queue_id: QueueId(1),
+            flag: 0,
+            sys_flag: 0,
+            born_timestamp: Millis(1),
+            born_host: host,
+            store_host: host,
+            reconsume_times: 0,
+            prepared_transaction_offset: PhysicalOffset(0),
+            body: b"body",
+            properties,
+        };
+        let mut bytes = BytesMut::new();
+        encode(&record, &mut bytes).unwrap();
+        patch(&mut bytes, QueueOffset(5), POSITION, Millis(2));
+        bytes
+    }
+
+    #[test]
+    fn a_record_knows_its_place() {
+        let bytes = sample(b"a\x01b\x02");
+        assert!(matches!(find(&bytes, POSITION, BodyCrc::Check), Found::Record(_)));
+        assert_eq!(find(&bytes, POSITION + 1, BodyCrc::Trust), Found::Invalid(Invalid::Position(POSITION)));
+        assert_eq!(find(&bytes[..50], POSITION, BodyCrc::Check), Found::Incomplete { needed: bytes.len() });
+        assert_eq!(find(&blank(100), POSITION, BodyCrc::Check), Found::Blank);
+    }
+
+    #[test]
+    fn a_sector_without_a_byte_of_the_properties_is_noticed_a_zero_byte_is_none() {
+        let lacks = |bytes: &[u8]| match find(bytes, POSITION, BodyCrc::Check) {
+            Found::Record(record) => lacks_sector(&record),
+            found => panic!("whatever stands in its properties, it is a record: {found:?}"),
+        };
+        // The properties begin at 91 + 9 + 4 = 104 of the record, byte 504 of the log: eight bytes in one sector, the rest in the next.
+        let mut bytes = sample(b"name\x01value-and-more\x02");
+        assert!(!lacks(&bytes));
+        bytes[104..112].fill(0);
+        assert!(lacks(&bytes));
+        let mut bytes = sample(b"name\x01value-and-more\x02");
+        bytes[112..].fill(0);
+        assert!(lacks(&bytes));
+        assert!(!lacks(&sample(b"name\x01va\x00ue\x02")));
+        assert!(!lacks(&sample(b"")));
+    }
+
+    #[test]
+    fn a_crc_in_the_properties_is_java_s_only_where_it_holds() {
+        let with_crc = |wrong: u32| {
+            let placeholder = format!("a\x01b\x02__CRC32#\x01{:010}\x02", 0);
+            let mut bytes = sample(placeholder.as_bytes());
+            let covered = bytes.len() - PROPERTY_CRC_BYTES;
+            let crc = (crc32fast::hash(&bytes[..covered]) & 0x7FFF_FFFF).wrapping_add(wrong);
+            let reversed: Vec<u8> = format!("{crc:010}").bytes().rev().collect();
+            let at = bytes.len() - 11;
+            bytes[at..at + 10].copy_from_slice(&reversed);
+            bytes
+        };
+        for (properties, holds) in [(with_crc(0), true), (with_crc(1), false), (sample(b"__CRC32#\x011\x02"), false)] {
+            assert!(matches!(find(&properties, POSITION, BodyCrc::Check), Found::Record(_)));
+            assert_eq!(has_property_crc(&properties), holds);
+        }
+        let mut renewed = with_crc(1);
+        renew_property_crc(&mut renewed);
+        assert_eq!(renewed, with_crc(0));
+    }
+}

@@ -1,0 +1,84 @@
+//! The latest write of the log, in memory: whoever waits for a message reads it as soon as it is written.
+
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+
+use crate::protocol::ids::PhysicalOffset;
+
+/// Longer writes are not kept. What is read of them is read together, and memory for each broker has a limit.
+const BYTES_MAX: usize = 64 << 10;
+
+/// The bytes of one write, none at first.
+pub(crate) struct Newest {
+    /// Where they begin. Whoever wants something older sees it here, without the lock.
+    start: AtomicI64,
+    written: Mutex<(PhysicalOffset, Bytes)>,
+}
+
+impl Default for Newest {
+    fn default() -> Newest {
+        Newest { start: AtomicI64::new(i64::MAX), written: Mutex::default() }
+    }
+}
+
+impl Newest {
+    /// These bytes were written.
+    pub(crate) fn keep(&self, start: PhysicalOffset, bytes: &Bytes) {
+        if bytes.len() > BYTES_MAX {
+            return self.forget();
+        }
+        *self.written() = (start, bytes.clone());
+        self.start.store(start.0, Ordering::Relaxed);
+    }
+
+    /// Another write comes, or the end of the log goes back.
+    pub(crate) fn forget(&self) {
+        self.start.store(i64::MAX, Ordering::Relaxed);
+        *self.written() = Default::default();
+    }
+
+    /// Adds `len` bytes from a position on to `to`, if they are here.
+    pub(crate) fn copy(&self, position: PhysicalOffset, len: usize, to: &mut Vec<u8>) -> bool {
+        if position.0 < self.start.load(Ordering::Relaxed) {
+            return false;
+        }
+        let written = self.written();
+        let (start, bytes) = &*written;
+        let found = usize::try_from(position - *start).ok().and_then(|at| bytes.get(at..)?.get(..len));
+        found.inspect(|found| to.extend_from_slice(found)).is_some()
+    }
+
+    fn written(&self) -> MutexGuard<'_, (PhysicalOffset, Bytes)> {
+        self.written.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_was_written_last_is_here() {
+        let newest = Newest::default();
+        let check = |position: i64, len: usize, expected: Option<&[u8]>| {
+            let mut found = b"-".to_vec();
+            let is_here = newest.copy(PhysicalOffset(position), len, &mut found);
+            assert_eq!((is_here, &found[1..]), (expected.is_some(), expected.unwrap_or_default()), "{position} {len}");
+        };
+        check(0, 1, None);
+        newest.keep(PhysicalOffset(100), &Bytes::from_static(b"abcdef"));
+        check(100, 6, Some(b"abcdef"));
+        check(103, 2, Some(b"de"));
+        for (position, len) in [(99, 2), (103, 4), (106, 1)] {
+            check(position, len, None);
+        }
+        newest.keep(PhysicalOffset(106), &Bytes::from(vec![b'x'; BYTES_MAX + 1]));
+        check(100, 6, None);
+        check(106, 1, None);
+        newest.keep(PhysicalOffset(106), &Bytes::from_static(b"gh"));
+        newest.forget();
+        check(106, 1, None);
+    }
+}

@@ -1,0 +1,103 @@
+//! Records that delete lite topics. Only the leader writes them, and every copy of the log carries them out where it
+//! dispatches them, in recovery too. So all replicas have the same lite topics, whatever their clocks say.
+//!
+//! A record is a message in [`LITE_DELETIONS`] of [`topic_name::LITE_JOURNAL`] with one [`LiteDeletion`] on each line.
+//! Java and older releases store it and ignore it; they go on expiring lite topics by themselves.
+
+use std::fmt;
+use std::sync::Arc;
+
+use super::lite::{self, LITE_QUEUE};
+use super::queue::Numbering;
+use crate::protocol::ids::{QueueId, QueueOffset};
+use crate::protocol::lite::split;
+use crate::protocol::record::RecordView;
+use crate::protocol::topic_name;
+use crate::store::recovery::corruption;
+use crate::store::shared::Shared;
+
+/// The queue of [`topic_name::LITE_JOURNAL`] that holds these records.
+pub const LITE_DELETIONS: QueueId = QueueId(0);
+
+/// One line of a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LiteDeletion<'a> {
+    /// A lite topic has expired, unless a message reached the log between that decision and its record.
+    Expired {
+        /// The name of its queue.
+        queue: &'a str,
+        /// Where the queue ended at the decision.
+        end: QueueOffset,
+    },
+    /// This parent topic was deleted, and all its lite topics with it.
+    Parent(&'a str),
+}
+
+impl<'a> LiteDeletion<'a> {
+    /// The deletions in the body of a record. Lines that a later release may add are skipped.
+    pub fn all_in(body: &'a [u8]) -> impl Iterator<Item = LiteDeletion<'a>> {
+        std::str::from_utf8(body).unwrap_or_default().lines().filter_map(LiteDeletion::parse)
+    }
+
+    fn parse(line: &'a str) -> Option<LiteDeletion<'a>> {
+        match line.split_once(' ')? {
+            ("expired", rest) => {
+                let (end, queue) = rest.split_once(' ')?;
+                split(queue)?;
+                Some(LiteDeletion::Expired { queue, end: QueueOffset(end.parse().ok()?) })
+            }
+            ("parent", topic) => Some(LiteDeletion::Parent(topic)),
+            _ => None,
+        }
+    }
+}
+
+impl fmt::Display for LiteDeletion<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            LiteDeletion::Expired { queue, end } => write!(f, "expired {end} {queue}"),
+            LiteDeletion::Parent(topic) => write!(f, "parent {topic}"),
+        }
+    }
+}
+
+/// Removes the queues that a record deletes. Returns each name with the number of units that memory held for it; the
+/// caller has their files deleted.
+pub(crate) fn apply(shared: &Shared, record: &RecordView<'_>, numbering: Numbering) -> Vec<(String, usize)> {
+    if record.topic != topic_name::LITE_JOURNAL || record.queue_id != LITE_DELETIONS || corruption::is_lost(record) {
+        return Vec::new();
+    }
+    let names = LiteDeletion::all_in(record.body).flat_map(|deletion| match deletion {
+        LiteDeletion::Expired { queue, end } => {
+            let unchanged = shared.queues.get(queue, LITE_QUEUE).filter(|queue| queue.range().max <= end);
+            unchanged.map(|queue| Arc::clone(&queue.topic)).into_iter().collect()
+        }
+        LiteDeletion::Parent(topic) => shared.queues.lite(Some(topic)),
+    });
+    names.map(|name| (name.to_string(), remove(shared, &name, numbering))).collect()
+}
+
+/// The next message makes the queue again and counts from 0. If the leader has numbered messages behind the record
+/// already, the new queue begins with those numbers instead, so that no send has to wait for a deletion to commit.
+fn remove(shared: &Shared, name: &str, numbering: Numbering) -> usize {
+    let mut units = 0;
+    for old in shared.queues.remove(name) {
+        if let Some(next) = old.assigned_ahead(numbering) {
+            lite::queue(shared, name).assign_from(next);
+        }
+        units += old.delete();
+    }
+    units
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_lite_topics_can_be_named_and_unknown_lines_are_skipped() {
+        let known = [LiteDeletion::Expired { queue: "%LMQ%$t$a b", end: QueueOffset(3) }, LiteDeletion::Parent("t")];
+        let body = format!("{}\nexpired 3 orders\nexpired x %LMQ%$t$a\nrenamed a b\n{}\n", known[0], known[1]);
+        assert_eq!(LiteDeletion::all_in(body.as_bytes()).collect::<Vec<_>>(), known);
+    }
+}

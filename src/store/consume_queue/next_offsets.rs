@@ -1,0 +1,67 @@
+//! The next number of each queue when a follower becomes leader: the queues know it, except for records that are not
+//! dispatched yet, which are looked through.
+
+use std::collections::{BTreeMap, HashMap};
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::lite;
+use super::queue::Queue;
+use crate::protocol::ids::{PhysicalOffset, QueueOffset};
+use crate::store::commit_log::iter::walk;
+use crate::store::dispatch::dispatcher;
+use crate::store::error::Error;
+use crate::store::recovery::corruption;
+use crate::store::shared::Shared;
+
+/// The numbers that follow the records up to a position.
+pub(crate) struct Numbered {
+    /// The log ended here.
+    pub(crate) end: PhysicalOffset,
+    queues: Vec<(Arc<Queue>, QueueOffset)>,
+    /// Changes of the tables of the group among the records: where each starts, and the record.
+    pub(crate) changes: Vec<(PhysicalOffset, Bytes)>,
+}
+
+impl Numbered {
+    /// All records up to `end` are in their queues.
+    pub(crate) fn dispatched(end: PhysicalOffset) -> Numbered {
+        Numbered { end, queues: Vec::new(), changes: Vec::new() }
+    }
+
+    /// All queues assign from here on.
+    pub(crate) fn assign(&self, shared: &Shared) {
+        shared.queues.all().iter().for_each(|queue| queue.assign_from_end());
+        self.queues.iter().for_each(|(queue, next)| queue.assign_from(*next));
+    }
+}
+
+/// Looks through the records from `from`, the first that is not dispatched, to the end of the log. Records of `deleted`
+/// topics before their positions have no queue.
+pub(crate) fn count(
+    shared: &Shared,
+    from: PhysicalOffset,
+    to: PhysicalOffset,
+    deleted: &HashMap<String, PhysicalOffset>,
+) -> Result<Numbered, Error> {
+    let (mut queues, mut changes) = (BTreeMap::new(), Vec::new());
+    walk(shared, from, to, |record| {
+        if dispatcher::is_change(shared, record) && !corruption::is_lost(record) {
+            changes.push((record.physical_offset, Bytes::copy_from_slice(record.bytes)));
+        }
+        if deleted.get(record.topic).is_some_and(|written| record.physical_offset < *written) {
+            return ControlFlow::Continue(());
+        }
+        if let Some(queue) = dispatcher::queue_of(shared, record) {
+            queues.insert(queue.serial, (queue, record.queue_offset + 1));
+            if let Some((name, offset)) = lite::place_of(record) {
+                let queue = lite::queue(shared, name);
+                queues.insert(queue.serial, (queue, offset + 1));
+            }
+        }
+        ControlFlow::Continue(())
+    })?;
+    Ok(Numbered { end: to, queues: queues.into_values().collect(), changes })
+}

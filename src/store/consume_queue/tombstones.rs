@@ -1,0 +1,146 @@
+//! Where in the log topics were deleted.
+//!
+//! Timers, delayed messages and half messages wait in system topics, so they survive the deletion of their topic's queues. The deletion therefore appends
+//! a tombstone: a message of [`TOPIC_TOMBSTONES`] whose body is the topic's name. A waiting message that stands before a tombstone of its topic is
+//! dropped instead of being delivered or copied forward. Every replica has the tombstones with the log, and retention deletes a tombstone only after all
+//! records before it.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use hashbrown::HashMap;
+
+use crate::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
+use crate::protocol::record::{BodyCrc, RecordView};
+use crate::protocol::topic_name::TOPIC_TOMBSTONES;
+use crate::store::commit_log::segments::Patience;
+use crate::store::error::{Error, ReadError};
+use crate::store::read::queue_scan::RunLimit;
+use crate::store::read::view::View;
+use crate::store::recovery::corruption;
+
+/// Tombstones that are remembered. With more within the retention time, the oldest are forgotten.
+const TOMBSTONES_MAX: usize = 200_000;
+
+/// One read of the tombstones at startup.
+const RUN: RunLimit = RunLimit { messages: 4_096, bytes: 1 << 20 };
+
+/// The tombstones that have been dispatched.
+#[derive(Default)]
+pub(crate) struct Tombstones(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    /// In log order.
+    all: VecDeque<(PhysicalOffset, Arc<str>)>,
+    newest: HashMap<Arc<str>, PhysicalOffset>,
+    /// The log up to here was written by an earlier leader, and may hold tombstones that are not dispatched yet.
+    inherited: PhysicalOffset,
+}
+
+impl Tombstones {
+    /// Reads those that recovery has left in their queue. Blocks.
+    pub(crate) fn load(view: &View) -> Result<(), Error> {
+        let mut from = QueueOffset(0);
+        loop {
+            let run = match view.read_run(TOPIC_TOMBSTONES, QueueId(0), from, RUN, Patience::MayBlock) {
+                Ok(run) if run.next > from => run,
+                Ok(_) | Err(ReadError::WouldBlock) => return Ok(()),
+                Err(ReadError::Failed(error)) => return Err(error),
+            };
+            for bytes in run.entries.iter().filter_map(|entry| entry.record.as_ref()) {
+                if let Ok(record) = RecordView::parse(bytes, BodyCrc::Trust) {
+                    view.shared.tombstones.add(&record, view.shared.log.first());
+                }
+            }
+            from = run.next;
+        }
+    }
+
+    /// Remembers the next tombstone of the log, which begins at `first`.
+    pub(crate) fn add(&self, record: &RecordView<'_>, first: PhysicalOffset) {
+        if let Ok(topic) = str::from_utf8(record.body)
+            && !corruption::is_lost(record)
+        {
+            self.lock().add(record.physical_offset, topic.into(), first);
+        }
+    }
+
+    /// This store leads from `end` on.
+    pub(crate) fn inherit(&self, end: PhysicalOffset) {
+        self.lock().inherited = end;
+    }
+
+    /// The log was truncated to `end`.
+    pub(crate) fn cut_back(&self, end: PhysicalOffset) {
+        self.lock().cut_back(end);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    fn add(&mut self, position: PhysicalOffset, topic: Arc<str>, first: PhysicalOffset) {
+        self.newest.insert(Arc::clone(&topic), position);
+        self.all.push_back((position, topic));
+        loop {
+            let is_full = self.all.len() > TOMBSTONES_MAX;
+            let Some((position, topic)) = self.all.pop_front_if(|(oldest, _)| is_full || *oldest < first) else {
+                break;
+            };
+            if self.newest.get(&topic) == Some(&position) {
+                self.newest.remove(&topic);
+            }
+        }
+    }
+
+    fn cut_back(&mut self, end: PhysicalOffset) {
+        self.inherited = self.inherited.min(end);
+        self.all.retain(|(position, _)| *position < end);
+        self.newest = self.all.iter().map(|(position, topic)| (Arc::clone(topic), *position)).collect();
+    }
+
+    fn is_deleted_after(&self, topic: &str, position: PhysicalOffset, dispatched: PhysicalOffset) -> Option<bool> {
+        let is_deleted = self.newest.get(topic).is_some_and(|tombstone| position < *tombstone);
+        (is_deleted || self.inherited <= dispatched.max(position)).then_some(is_deleted)
+    }
+}
+
+impl View {
+    /// Whether a dispatched tombstone of `topic` stands after `position`. None while the log of an earlier leader, which may hold one, is being dispatched.
+    #[must_use]
+    pub fn is_deleted_after(&self, topic: &str, position: PhysicalOffset) -> Option<bool> {
+        self.shared.tombstones.lock().is_deleted_after(topic, position, self.dispatched())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn deleted(state: &State, positions: [i64; 3]) -> [Option<bool>; 3] {
+        positions.map(|position| state.is_deleted_after("t", PhysicalOffset(position), PhysicalOffset(300)))
+    }
+
+    #[test]
+    fn truncation_restores_the_previous_tombstone_and_retention_forgets_it() {
+        let mut state = State::default();
+        for position in [100, 200] {
+            state.add(PhysicalOffset(position), "t".into(), PhysicalOffset(0));
+        }
+        assert_eq!(deleted(&state, [50, 150, 250]), [true, true, false].map(Some));
+        state.cut_back(PhysicalOffset(200));
+        assert_eq!(deleted(&state, [50, 150, 250]), [true, false, false].map(Some));
+        state.add(PhysicalOffset(200), "u".into(), PhysicalOffset(101));
+        assert_eq!((state.all.len(), state.newest.len()), (1, 1));
+    }
+
+    #[test]
+    fn the_undispatched_log_of_an_earlier_leader_leaves_the_question_open() {
+        let mut state = State { inherited: PhysicalOffset(400), ..State::default() };
+        state.add(PhysicalOffset(100), "t".into(), PhysicalOffset(0));
+        assert_eq!(deleted(&state, [50, 150, 400]), [Some(true), None, Some(false)]);
+    }
+}

@@ -1,0 +1,4 @@
+//! Dispatch of records.
+
+pub(super) mod dispatcher;
+pub(super) mod reput;

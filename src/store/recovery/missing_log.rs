@@ -1,0 +1,58 @@
+//! A log that is not there although something was made of it: its disk is not mounted, or its path is wrong.
+//!
+//! Who began an empty one would number the queues from 0, and whatever it stored would be hidden when the disk is back. For a copy it is no
+//! better: the old log would then be taken for the new one, since the root says who wrote which part.
+
+use std::path::Path;
+
+use super::super::error::Error;
+use super::checkpoint::Checkpoint;
+use crate::config::StoreOptions;
+use crate::env::{Disk, Entry};
+use crate::store::files::layout;
+
+/// Whether a store has the log that its queues and its checkpoint were made of; one that never had any has it. Changes nothing.
+///
+/// # Errors
+/// [`Error::NoLog`], or a file cannot be read.
+pub fn check_log(disk: &dyn Disk, store: &StoreOptions) -> Result<(), Error> {
+    let log = &store.commit_log;
+    let is_file = |entry: &Entry| !entry.is_dir && entry.len > 0 && layout::parse_offset_name(&entry.name).is_some();
+    let has_log = disk.list(log).map_err(Error::io("list", log))?.iter().any(is_file);
+    if has_log || !counts_messages(disk, store)? && !has_units(disk, &store.consume_queue())? {
+        return Ok(());
+    }
+    Err(Error::NoLog {
+        log: log.clone(),
+        queues: store.consume_queue(),
+        checkpoint: store.checkpoint(),
+        give_way: store.give_way(),
+    })
+}
+
+/// Whether the checkpoint knows of messages. A copy that was to begin late and never got a byte has a position and none.
+fn counts_messages(disk: &dyn Disk, store: &StoreOptions) -> Result<bool, Error> {
+    let checkpoint = Checkpoint::load(disk, &store.checkpoint())?;
+    Ok(checkpoint.queues_position.0 > 0 && checkpoint.ours.is_none_or(|ours| ours.messages != Some(0)))
+}
+
+/// Whether anything stands in a file of a queue: those of a log that was cut back to its beginning are there, and empty.
+fn has_units(disk: &dyn Disk, queues: &Path) -> Result<bool, Error> {
+    for topic in folders(disk, queues)? {
+        for queue in folders(disk, &queues.join(&topic.name))? {
+            let queue = queues.join(&topic.name).join(queue.name);
+            for file in disk.list(&queue).map_err(Error::io("list", &queue))? {
+                let path = queue.join(file.name);
+                if disk.read(&path).map_err(Error::io("read", &path))?.iter().any(|byte| *byte != 0) {
+                    return Ok(true);
+                }
+            }
+        }
+    }
+    Ok(false)
+}
+
+/// The folders in one.
+fn folders(disk: &dyn Disk, folder: &Path) -> Result<impl Iterator<Item = Entry>, Error> {
+    Ok(disk.list(folder).map_err(Error::io("list", folder))?.into_iter().filter(|entry| entry.is_dir))
+}

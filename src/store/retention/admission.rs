@@ -1,0 +1,150 @@
+//! Checks appends against the limits of the last survey (`disk_limits.rs`).
+
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use super::disk_limits::{ByteLimits, LogDisk, Priority, QueueLimits};
+use crate::env::{DiskSpace, Inodes};
+use crate::protocol::ids::{PhysicalOffset, QueueId};
+use crate::protocol::properties::{self, key};
+use crate::protocol::record::NewRecord;
+use crate::protocol::topic_name;
+use crate::store::consume_queue::lite::{self, LITE_QUEUE};
+use crate::store::error::AppendError;
+use crate::store::message::Entry;
+use crate::store::read::view::View;
+use crate::store::shared::Shared;
+use crate::store::store::Store;
+
+/// What the disk has room for.
+#[derive(Debug, Default)]
+pub(crate) struct Admission {
+    /// Why sends are refused.
+    pub(crate) disk_full: Option<String>,
+    pub(crate) bytes: ByteLimits,
+    queues: QueueLimits,
+    /// The last survey left no inodes for new queues.
+    lacks_inodes: bool,
+}
+
+impl Admission {
+    /// Whether an entry may be written at `position`. `priority` is only asked for when space is short.
+    pub(crate) fn check(
+        &self,
+        shared: &Shared,
+        entry: &Entry<'_>,
+        position: PhysicalOffset,
+        priority: impl Fn() -> Priority,
+    ) -> Result<(), AppendError> {
+        if self.disk_full.is_some() || position >= self.bytes.sends_until {
+            let is_admitted = match priority() {
+                Priority::Send => false,
+                Priority::Pending => position < self.bytes.pending_until,
+                Priority::Essential => true,
+            };
+            if !is_admitted {
+                return Err(AppendError::DiskFull(
+                    self.disk_full.clone().unwrap_or_else(|| above_level(shared, LOG_DISK)),
+                ));
+            }
+        }
+        if shared.queues.created() >= self.queues.refuse_at && priority() == Priority::Send {
+            let mut needs_queue = false;
+            entry.each_record(|record| needs_queue |= needs_new_queue(shared, record));
+            if needs_queue {
+                let reason = above_level(shared, "inodes");
+                return Err(AppendError::DiskFull(format!("{reason}, and the message needs a new queue")));
+            }
+        }
+        Ok(())
+    }
+}
+
+pub(super) const LOG_DISK: &str = "disk of the commit log";
+
+/// Why writes are refused when too much of `what` is used.
+pub(super) fn above_level(shared: &Shared, what: &str) -> String {
+    let limit = shared.settings().retention.disk_warning_percent;
+    format!("more than {limit} % of the {what} is used (diskSpaceWarningLevelRatio)")
+}
+
+/// Whether a producer's message is the first of its queue or lite topic, now or when it is delivered. The broker's own
+/// topics, retries and dead letters are exempt: they use the inodes above the warning level.
+fn needs_new_queue(shared: &Shared, record: &NewRecord<'_>) -> bool {
+    let property = |name| properties::get_stored(record.properties, name);
+    let target = match topic_name::is_system(record.topic) {
+        true => property(key::REAL_TOPIC).zip(property(key::REAL_QUEUE_ID).and_then(|id| id.parse().ok()).map(QueueId)),
+        false => Some((record.topic, record.queue_id)),
+    };
+    let is_exempt = |topic| topic_name::is_system(topic) || topic_name::is_retry(topic) || topic_name::is_dlq(topic);
+    let Some((topic, queue)) = target.filter(|(topic, _)| !is_exempt(topic)) else { return false };
+    let is_missing = |topic, queue| shared.queues.get(topic, queue).is_none();
+    is_missing(topic, queue) || lite::named(topic, record.properties).is_some_and(|name| is_missing(name, LITE_QUEUE))
+}
+
+impl Store {
+    /// The disk of the log, with the space that it had when the log ended at `written`.
+    pub(crate) fn log_disk(&self, space: DiskSpace, written: PhysicalOffset) -> LogDisk {
+        LogDisk {
+            space,
+            written,
+            file_bytes: self.shared.log.segment_bytes().unsigned_abs(),
+            warning_percent: self.shared.settings().retention.disk_warning_percent,
+            is_leader: self.is_leading(),
+        }
+    }
+
+    /// Takes the limits of a survey.
+    pub(crate) fn limit_bytes(&mut self, limits: ByteLimits) {
+        self.admission.bytes = limits;
+        self.shared.sends_until.store(limits.sends_until.0, Ordering::Relaxed);
+        self.shared.pending_until.store(limits.pending_until.0, Ordering::Relaxed);
+    }
+
+    /// Takes the inode count of a survey. The first `on_disk` queues had their files before it.
+    pub(super) fn limit_queues(&mut self, inodes: Option<Inodes>, on_disk: u64) {
+        let limits = QueueLimits::new(inodes, self.shared.settings().retention.disk_warning_percent, on_disk);
+        let lacks_inodes = self.shared.queues.created() >= limits.refuse_at;
+        let root = self.shared.options.store.root.display();
+        match (self.admission.lacks_inodes, inodes.filter(|_| lacks_inodes)) {
+            (false, Some(Inodes { total, available })) => tracing::warn!(
+                %root,
+                total,
+                available,
+                "the disk is short of inodes, so sends to new queues and new lite topics are refused; \
+                 delete topics or other files, or let lite topics expire"
+            ),
+            (true, None) => tracing::info!(%root, "the disk has inodes again: new queues are created"),
+            _ => {}
+        }
+        (self.admission.queues, self.admission.lacks_inodes) = (limits, lacks_inodes);
+    }
+
+    /// Reacts to the limits that an append has reached.
+    pub(crate) fn check_limits(&mut self) {
+        if self.admission.disk_full.is_none() && self.written() >= self.admission.bytes.sends_until {
+            self.set_disk_full(Some(above_level(&self.shared, LOG_DISK)), &mut Vec::new());
+        }
+        if self.shared.queues.created() >= self.admission.queues.settle_at {
+            self.admission.queues.settle_at = u64::MAX;
+            self.upkeep.settle_and_survey();
+        }
+    }
+}
+
+impl View {
+    /// The bytes that may still be written with [`Priority::Send`].
+    #[must_use]
+    pub fn room_for_sends(&self) -> u64 {
+        if self.has_room() { self.room_until(&self.shared.sends_until) } else { 0 }
+    }
+
+    /// The bytes that may still be written with [`Priority::Pending`].
+    #[must_use]
+    pub fn room_for_pending(&self) -> u64 {
+        self.room_for_sends().max(self.room_until(&self.shared.pending_until))
+    }
+
+    fn room_until(&self, limit: &AtomicI64) -> u64 {
+        u64::try_from(limit.load(Ordering::Relaxed) - self.shared.log.written().0).unwrap_or(0)
+    }
+}

@@ -1,0 +1,203 @@
+//! How much may be written until the next survey of the disk, and for what. Pure.
+//!
+//! ```text
+//! used:  ... | diskSpaceCleanForciblyRatio | diskSpaceWarningLevelRatio | headroom | 100 %
+//! Priority::Send      --------------------->
+//! Priority::Pending   ---------------------> ...... (*) ................>
+//! Priority::Essential ----------------------------------------------------------->
+//!                                            (*) unless retention will free nothing by it
+//! ```
+//!
+//! A survey turns free bytes into log positions, so each append is checked without a system call.
+
+use crate::env::{DiskSpace, Inodes};
+use crate::protocol::ids::PhysicalOffset;
+
+/// The disk is surveyed again whenever the log has grown by this fraction of it. Other brokers may write to it too.
+const SURVEYS_PER_DISK: u64 = 200;
+
+/// The headroom holds at least this many log files. The copies of one file come with records that retire the originals.
+const HEADROOM_FILES: u64 = 2;
+
+/// A follower may use all but this fraction of the headroom, since it must also take its leader's copies.
+const FOLLOWER_HEADROOM_DIVISOR: u64 = 4;
+
+/// A new queue needs a directory for its topic, one for itself, and a file.
+const INODES_PER_QUEUE: u64 = 3;
+
+/// New queues are written out as soon as they need this fraction of all inodes, so that all brokers see them used.
+const INODE_BATCHES: u64 = 100;
+
+/// How full the disk may be for an append.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Priority {
+    /// New messages, and whatever else can be refused.
+    Send,
+    /// Finishes accepted work, such as a commit or the delivery of a delayed message.
+    Pending,
+    /// Lets retention delete a file, or consumers go on.
+    Essential,
+}
+
+/// The limits that a survey has set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ByteLimits {
+    /// The disk is above `diskSpaceWarningLevelRatio` once the log has reached this position.
+    pub(crate) sends_until: PhysicalOffset,
+    /// Pending work may be written up to here, even if sends are refused. For a follower: its leader's bytes.
+    pub(crate) pending_until: PhysicalOffset,
+    /// The next survey is due at this position at the latest.
+    pub(super) survey_at: PhysicalOffset,
+}
+
+impl Default for ByteLimits {
+    /// No limits.
+    fn default() -> ByteLimits {
+        let unlimited = PhysicalOffset(i64::MAX);
+        ByteLimits { sends_until: unlimited, pending_until: PhysicalOffset(0), survey_at: unlimited }
+    }
+}
+
+/// Whether pending work may be written above the warning level.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PendingWork {
+    /// No: retention would free nothing by it.
+    Waits,
+    /// Yes, up to the headroom.
+    Proceeds,
+    /// Copying all files forward has freed too little, so nothing else can free space. It may use half of what is left,
+    /// but not the room for the copies of one file.
+    MustProceed,
+}
+
+/// The disk of the commit log, as a survey has found it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LogDisk {
+    pub(crate) space: DiskSpace,
+    /// The end of the log when the survey began.
+    pub(crate) written: PhysicalOffset,
+    pub(crate) file_bytes: u64,
+    /// `diskSpaceWarningLevelRatio`.
+    pub(super) warning_percent: u8,
+    pub(super) is_leader: bool,
+}
+
+impl LogDisk {
+    /// The bytes that stay free for copying pending work forward.
+    fn headroom(&self) -> u64 {
+        let leader = (HEADROOM_FILES * self.file_bytes).max(above(self.space.total, self.warning_percent) / 2);
+        if self.is_leader { leader } else { leader / FOLLOWER_HEADROOM_DIVISOR }
+    }
+
+    /// Whether nothing but the headroom is free.
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.space.available <= self.headroom()
+    }
+
+    /// Whether sends alone can leave too little room for the copies of one file.
+    pub(super) fn is_too_small(&self) -> bool {
+        above(self.space.total, self.warning_percent) < HEADROOM_FILES * self.file_bytes
+    }
+
+    pub(crate) fn limits(&self, pending: PendingWork) -> ByteLimits {
+        let after = |bytes: u64| PhysicalOffset(self.written.0.saturating_add_unsigned(bytes));
+        let leaving = |free: u64| after(self.space.available.saturating_sub(free));
+        if self.space.total == 0 {
+            return ByteLimits::default();
+        }
+        let pending_until = match pending {
+            PendingWork::Waits => PhysicalOffset(0),
+            PendingWork::Proceeds => leaving(self.headroom()),
+            PendingWork::MustProceed => {
+                leaving(self.headroom().min(self.space.available / 2).max(HEADROOM_FILES * self.file_bytes))
+            }
+        };
+        let survey_at = after((self.space.total / SURVEYS_PER_DISK).max(1));
+        ByteLimits {
+            // Exactly at the level the disk is not above it yet.
+            sends_until: leaving(above(self.space.total, self.warning_percent).saturating_sub(1)),
+            pending_until,
+            survey_at: if pending_until > self.written { survey_at.min(pending_until) } else { survey_at },
+        }
+    }
+}
+
+/// Limits on the number of queues created since the store was opened. A queue gets its files some time after its first
+/// message, so the inodes that it will need are counted ahead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct QueueLimits {
+    /// No send may create a queue once there are this many.
+    pub(super) refuse_at: u64,
+    /// The queues are written out, and the disk is surveyed again, once there are this many.
+    pub(super) settle_at: u64,
+}
+
+impl Default for QueueLimits {
+    fn default() -> QueueLimits {
+        QueueLimits { refuse_at: u64::MAX, settle_at: u64::MAX }
+    }
+}
+
+impl QueueLimits {
+    /// The first `on_disk` queues had their files before `inodes` was measured.
+    pub(crate) fn new(inodes: Option<Inodes>, warning_percent: u8, on_disk: u64) -> QueueLimits {
+        let Some(Inodes { total, available }) = inodes else { return QueueLimits::default() };
+        let allowed = available.saturating_sub(above(total, warning_percent)) / INODES_PER_QUEUE;
+        let batch = (total / INODE_BATCHES / INODES_PER_QUEUE).min(allowed / 2).max(1);
+        QueueLimits { refuse_at: on_disk + allowed, settle_at: on_disk + batch }
+    }
+}
+
+/// The part of `total` that lies above a level in percent.
+fn above(total: u64, percent: u8) -> u64 {
+    let part = u128::from(total) * u128::from(100_u8.saturating_sub(percent)) / 100;
+    u64::try_from(part).unwrap_or(total)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A disk of 100,000 bytes whose log ends at 1,000.
+    fn disk(available: u64, file_bytes: u64, is_leader: bool) -> LogDisk {
+        let space = DiskSpace { total: 100_000, available };
+        LogDisk { space, written: PhysicalOffset(1_000), file_bytes, warning_percent: 90, is_leader }
+    }
+
+    /// The bytes that sends and pending work may write.
+    fn room(disk: LogDisk, pending: PendingWork) -> (i64, i64) {
+        let limits = disk.limits(pending);
+        (limits.sends_until - disk.written, (limits.pending_until - disk.written).max(0))
+    }
+
+    #[test]
+    fn pending_work_may_pass_the_warning_level_and_leaves_the_headroom() {
+        assert_eq!(room(disk(12_000, 100, true), PendingWork::Waits), (2_001, 0));
+        assert_eq!(room(disk(12_000, 100, true), PendingWork::Proceeds), (2_001, 7_000));
+        assert_eq!(room(disk(8_000, 100, true), PendingWork::Proceeds), (0, 3_000));
+        assert_eq!(room(disk(4_000, 100, true), PendingWork::Proceeds), (0, 0));
+        assert_eq!(room(disk(4_000, 100, true), PendingWork::MustProceed), (0, 2_000));
+        assert_eq!(room(disk(4_000, 1_500, true), PendingWork::MustProceed), (0, 1_000));
+    }
+
+    #[test]
+    fn the_headroom_holds_two_files_and_a_follower_may_use_most_of_it() {
+        assert_eq!(room(disk(9_000, 4_000, true), PendingWork::Proceeds), (0, 1_000));
+        assert_eq!(room(disk(9_000, 4_000, false), PendingWork::Proceeds), (0, 7_000));
+        assert!(!disk(9_000, 5_000, true).is_too_small() && disk(9_000, 5_001, true).is_too_small());
+    }
+
+    #[test]
+    fn a_file_system_that_reports_no_size_or_no_inodes_sets_no_limit() {
+        let unknown = LogDisk { space: DiskSpace { total: 0, available: 0 }, ..disk(0, 100, true) };
+        assert_eq!(unknown.limits(PendingWork::Waits), ByteLimits::default());
+        assert_eq!(QueueLimits::new(None, 90, 7).refuse_at, u64::MAX);
+    }
+
+    #[test]
+    fn new_queues_may_use_the_inodes_below_the_warning_level() {
+        let limits = |available| QueueLimits::new(Some(Inodes { total: 3_000, available }), 90, 7);
+        assert_eq!(limits(900), QueueLimits { refuse_at: 207, settle_at: 17 });
+        assert_eq!(limits(300), QueueLimits { refuse_at: 7, settle_at: 8 });
+    }
+}

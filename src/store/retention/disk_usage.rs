@@ -1,0 +1,90 @@
+//! The job that measures the disks and the ages of log files, and finds the oldest records that are still pending.
+
+use std::path::{Path, PathBuf};
+
+use super::policy::{self, Disks, SegmentAge};
+use super::reserve;
+use crate::env::{Disk, Inodes, OpenMode};
+use crate::protocol::ids::{Moment, PhysicalOffset, QueueId, QueueOffset};
+use crate::protocol::topic_name::{SCHEDULE, TRANSACTION_HALF};
+use crate::store::commit_log::segments::Patience;
+use crate::store::error::Error;
+use crate::store::shared::Shared;
+
+/// Pending work that the owner knows by queue offset. Finding its records may need the disk, so the survey does it.
+#[derive(Clone, Debug, Default)]
+pub struct Backlog {
+    /// The oldest half message that may be open.
+    pub half_message: Option<QueueOffset>,
+    /// The oldest message of each delay level that may not have been delivered.
+    pub delay_levels: Vec<(QueueId, QueueOffset)>,
+}
+
+/// The state of the store when a survey begins.
+#[derive(Debug)]
+pub(crate) struct SurveyStart {
+    pub(crate) at: Moment,
+    pub(crate) written: PhysicalOffset,
+    /// How many of the queues created since the store was opened have their files.
+    pub(super) queues_on_disk: u64,
+    pub(super) backlog: Backlog,
+}
+
+pub(crate) struct Survey {
+    pub(crate) start: SurveyStart,
+    pub(crate) segments: Vec<SegmentAge>,
+    pub(crate) disks: Disks,
+    /// Of the disk of the consume queues.
+    pub(super) inodes: Option<Inodes>,
+    /// No open half message, and no waiting message of a delay level, lies before these positions.
+    pub(super) half_message: Option<PhysicalOffset>,
+    pub(crate) delayed: Option<PhysicalOffset>,
+}
+
+pub(crate) fn survey(shared: &Shared, disk: &dyn Disk, start: SurveyStart) -> Result<Survey, Error> {
+    let (dir, queues) = (&shared.options.store.commit_log, &shared.options.store.consume_queue());
+    let space = |dir: &PathBuf| disk.space(dir).map_err(Error::io("measure", dir));
+    let device = |dir: &PathBuf| disk.device(dir).map_err(Error::io("look at", dir));
+    let entries = disk.list(dir).map_err(Error::io("list", dir))?;
+    let is_apart = device(dir)? != device(queues)?;
+    let disks = Disks { log: space(dir)?, queues: is_apart.then(|| space(queues)).transpose()? };
+    if let Err(error) = reserve::keep(disk, &shared.options.store.reserve(), disks.queues.unwrap_or(disks.log)) {
+        tracing::warn!(%error, "no space is kept for a start on a full disk");
+    }
+    let inodes = disk.inodes(queues).map_err(Error::io("measure", queues))?;
+    let Backlog { half_message, delay_levels } = &start.backlog;
+    Ok(Survey {
+        segments: policy::ages(&entries),
+        disks,
+        // Some network file systems always report that no inode is free.
+        inodes: inodes.filter(|inodes| inodes.available > 0 || !can_create_file(disk, queues)),
+        half_message: half_message.and_then(|offset| position(shared, TRANSACTION_HALF, QueueId(0), offset)),
+        delayed: delay_levels.iter().filter_map(|(queue, offset)| position(shared, SCHEDULE, *queue, *offset)).min(),
+        start,
+    })
+}
+
+fn can_create_file(disk: &dyn Disk, dir: &Path) -> bool {
+    // No topic has a dot in its name.
+    let probe = dir.join(".inode-probe");
+    disk.open(&probe, OpenMode::Create { len: 0 }).is_ok() && disk.remove(&probe).is_ok()
+}
+
+/// A position before which the queue has no message from `offset` on; none if there is no such queue.
+fn position(shared: &Shared, topic: &str, queue: QueueId, offset: QueueOffset) -> Option<PhysicalOffset> {
+    // Taken first: a message that is dispatched during the survey lies behind it.
+    let dispatched = shared.dispatched();
+    let queue = shared.queues.get(topic, queue)?;
+    let range = queue.range();
+    let oldest = offset.max(range.min);
+    if oldest >= range.max {
+        return Some(dispatched);
+    }
+    match shared.queues.read(&queue, oldest.0, 1, Patience::MayBlock) {
+        Ok(units) => Some(units.first().filter(|unit| !unit.is_blank()).map_or(dispatched, |unit| unit.physical)),
+        Err(error) => {
+            tracing::warn!(topic, %error, "cannot find the oldest pending message; retention keeps all files for now");
+            Some(PhysicalOffset(0))
+        }
+    }
+}

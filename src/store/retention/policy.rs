@@ -1,0 +1,341 @@
+//! Which log files go (Java: `DefaultMessageStore.CleanCommitLogService`). Pure.
+
+use chrono::{Local, TimeZone, Timelike};
+
+use super::admission::LOG_DISK;
+use crate::config::Retention;
+use crate::env::{DiskSpace, Entry};
+use crate::protocol::ids::{Millis, Now, millis};
+use crate::store::files::layout;
+
+/// A log file as retention sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct SegmentAge {
+    /// Its first byte.
+    pub(crate) base: i64,
+    /// Its last change.
+    pub(super) modified: Millis,
+    /// Its length in bytes.
+    pub(crate) bytes: u64,
+}
+
+/// The log files among the entries of the commit log's folder, oldest first.
+pub(crate) fn ages(entries: &[Entry]) -> Vec<SegmentAge> {
+    let age = |entry: &Entry| {
+        let base = layout::parse_offset_name(&entry.name)?;
+        Some(SegmentAge { base, modified: Millis(entry.modified_millis), bytes: entry.len })
+    };
+    let mut ages: Vec<_> = entries.iter().filter(|entry| !entry.is_dir).filter_map(age).collect();
+    ages.sort_by_key(|segment| segment.base);
+    ages
+}
+
+/// A wall clock that runs away from the steady one by more than this between two looks was set, or the machine slept.
+const STEP_MILLIS: i64 = 60_000;
+
+/// Where the wall clock was set forward while the store is open: no file grows old by that.
+#[derive(Debug, Default)]
+pub(crate) struct Steps {
+    seen: Option<Now>,
+    /// What the clock said before and after each, oldest first.
+    forward: Vec<(Millis, Millis)>,
+}
+
+impl Steps {
+    /// Looks at the clocks. Steps that all files younger than `reserved` have come after are forgotten.
+    pub(crate) fn see(&mut self, now: Now, reserved: i64) {
+        let expected = self.seen.map_or(now.wall, |seen| seen.wall.plus(now.steady.since(seen.steady)));
+        self.seen = Some(now);
+        // A clock that is set back takes back what it went forward.
+        let mut back = expected.since(now.wall);
+        while back > 0
+            && let Some((before, after)) = self.forward.pop()
+        {
+            let left = after.since(before) - back;
+            back = -left;
+            if left > 0 {
+                self.forward.push((before, before.plus(left)));
+            }
+        }
+        if now.wall.since(expected) > STEP_MILLIS {
+            self.forward.push((expected, now.wall));
+        }
+        let old = self.forward.iter().take_while(|(_, after)| self.age(*after, now.wall) > reserved).count();
+        self.forward.drain(..old);
+    }
+
+    /// `now`, or the last look if that was earlier: a step since then is not known yet.
+    pub(crate) fn known(&self, now: Millis) -> Millis {
+        self.seen.map_or(now, |seen| seen.wall.min(now))
+    }
+
+    fn age(&self, modified: Millis, now: Millis) -> i64 {
+        let later = self.forward.iter().filter(|(before, _)| modified <= *before);
+        now.since(modified) - later.map(|(before, after)| after.since(*before)).sum::<i64>()
+    }
+
+    /// How old each file is at least. One with a time in the future was written while the clock was ahead: it is as old as the next one that has
+    /// a time. Times in the past are believed as they are, for a clock that was behind must not make its neighbours expire.
+    fn ages(&self, segments: &[SegmentAge], now: Millis) -> Vec<i64> {
+        let mut newer = 0;
+        let mut ages: Vec<i64> = Vec::with_capacity(segments.len());
+        for segment in segments.iter().rev() {
+            if segment.modified <= now {
+                newer = self.age(segment.modified, now);
+            }
+            ages.push(newer);
+        }
+        ages.reverse();
+        ages
+    }
+}
+
+/// The disks of a store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Disks {
+    /// That of the log.
+    pub(crate) log: DiskSpace,
+    /// That of the consume queues and the index, if it is another one.
+    pub(crate) queues: Option<DiskSpace>,
+}
+
+/// What to do.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Decision {
+    /// Files to delete, oldest first.
+    pub(crate) delete: Vec<i64>,
+    /// Writes are refused until this disk is emptier.
+    pub(crate) full: Option<&'static str>,
+    /// Files go because a disk is above `diskSpaceCleanForciblyRatio`.
+    pub(super) is_forced: bool,
+}
+
+impl Decision {
+    /// Whether it is the separate disk of the consume queues that refuses writes.
+    pub(super) fn are_queues_full(&self) -> bool {
+        self.full.is_some_and(|disk| disk != LOG_DISK)
+    }
+}
+
+/// Decides by the ages of the files, the hour of the local day and the used shares of the disks. `by_hand` stands for the hour when an
+/// operator asks (code 329).
+///
+/// `open` is the start of the file that is being written: it and later ones never go. Lengths do not tell which that is, for a file
+/// that is being made is seen with a length of 0. Unlike Java, which deletes a full round of ten, a disk above
+/// `diskSpaceCleanForciblyRatio` costs only as many unexpired files as bring it below. What the disk of the queues gains by a file of the log
+/// nobody knows before: it costs one at a time.
+pub(crate) fn decide(
+    options: &Retention,
+    segments: &[SegmentAge],
+    open: i64,
+    disks: Disks,
+    (now, steps): (Millis, &Steps),
+    by_hand: bool,
+) -> Decision {
+    let Disks { log, queues } = disks;
+    let queues_above = |limit| queues.is_some_and(|queues| is_above(queues, limit));
+    let by_time = by_hand || hour_of(now).is_some_and(|hour| options.delete_when.contains(&hour));
+    let by_space = is_above(log, options.disk_max_used_percent) || queues_above(options.disk_max_used_percent);
+    let full = match options.disk_warning_percent {
+        limit if is_above(log, limit) => Some(LOG_DISK),
+        limit if queues_above(limit) => Some("disk of the consume queues and the index"),
+        _ => None,
+    };
+    let mut decision = Decision { delete: Vec::new(), full, is_forced: false };
+    let mut left = log;
+    let deletable = segments.iter().zip(steps.ages(segments, now)).filter(|(segment, _)| segment.base < open);
+    for (segment, age) in deletable.take(options.delete_file_batch_max as usize) {
+        let expired = age > millis(options.file_reserved);
+        let limit = options.disk_clean_forcibly_percent;
+        let short = is_above(left, limit) || decision.delete.is_empty() && queues_above(limit);
+        if !(options.clean_forcibly && short || expired && (by_time || by_space)) {
+            break;
+        }
+        decision.delete.push(segment.base);
+        decision.is_forced |= short;
+        left.available = left.available.saturating_add(segment.bytes).min(left.total);
+    }
+    decision
+}
+
+fn is_above(disk: DiskSpace, percent: u8) -> bool {
+    let used = disk.total.saturating_sub(disk.available);
+    u128::from(used) * 100 > u128::from(disk.total) * u128::from(percent)
+}
+
+/// Those of the files to delete that may go now, because all that is made of them is durable up to `settled`, the start of a file. A crash would
+/// otherwise lose what the log cannot tell again: that a queue ends at 40, and not at 0.
+///
+/// When the disk has no room even for that (`is_crammed`), the oldest makes it.
+pub(crate) fn spare(mut delete: Vec<i64>, settled: i64, is_crammed: bool) -> Vec<i64> {
+    let count = delete.iter().take_while(|base| **base < settled).count();
+    delete.truncate(count.max(usize::from(is_crammed)));
+    delete
+}
+
+/// The hour of the local day.
+fn hour_of(now: Millis) -> Option<u8> {
+    let hour = Local.timestamp_millis_opt(now.0).earliest()?.hour();
+    u8::try_from(hour).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    const HOUR: i64 = 3_600_000;
+
+    fn options(delete_when: Vec<u8>) -> Retention {
+        Retention {
+            delete_when,
+            file_reserved: Duration::from_secs(72 * 3600),
+            delete_file_batch_max: 3,
+            delete_pause: Duration::from_millis(100),
+            clean_interval: Duration::from_secs(10),
+            destroy_forcibly_after: Duration::from_secs(120),
+            disk_max_used_percent: 75,
+            disk_clean_forcibly_percent: 85,
+            disk_warning_percent: 90,
+            clean_forcibly: true,
+        }
+    }
+
+    /// Six files of 100 bytes, the oldest three older than 72 hours; the newest is being written.
+    fn segments(now: i64) -> Vec<SegmentAge> {
+        let ages = [100, 90, 80, 70, 60, 0];
+        let segment = |(number, age): (usize, &i64)| SegmentAge {
+            base: i64::try_from(number).unwrap() * 100,
+            modified: Millis(now - age * HOUR),
+            bytes: 100,
+        };
+        ages.iter().enumerate().map(segment).collect()
+    }
+
+    fn check(at_hour: bool, used_percent: u64, expected: &[i64], disk_full: bool) {
+        check_asked(false, at_hour, used_percent, expected, disk_full);
+    }
+
+    fn check_asked(by_hand: bool, at_hour: bool, used_percent: u64, expected: &[i64], disk_full: bool) {
+        let now = Millis(1_700_000_000_000);
+        let hour = hour_of(now).unwrap();
+        let options = options(vec![if at_hour { hour } else { (hour + 1) % 24 }]);
+        let decision =
+            decide(&options, &segments(now.0), 500, used(used_percent * 100), (now, &Steps::default()), by_hand);
+        let found = (&*decision.delete, decision.full.is_some());
+        assert_eq!(found, (expected, disk_full), "hour {at_hour}, {used_percent} %");
+    }
+
+    /// One disk of 10,000 bytes.
+    fn used(bytes: u64) -> Disks {
+        Disks { log: DiskSpace { total: 10_000, available: 10_000 - bytes }, queues: None }
+    }
+
+    #[test]
+    fn expired_files_go_at_the_hour_or_when_space_is_short() {
+        check(false, 50, &[], false);
+        check(true, 50, &[0, 100, 200], false);
+        check(false, 75, &[], false);
+        check(false, 76, &[0, 100, 200], false);
+        check_asked(true, false, 50, &[0, 100, 200], false);
+    }
+
+    #[test]
+    fn above_the_forced_ratio_as_many_go_as_are_needed() {
+        // Six of 100 bytes on a disk of 10,000: each is one percent.
+        let now = Millis(1_700_000_000_000);
+        let fresh: Vec<_> = segments(now.0).into_iter().map(|s| SegmentAge { modified: now, ..s }).collect();
+        let decide = |bytes| {
+            let decision = decide(&options(vec![]), &fresh, 500, used(bytes), (now, &Steps::default()), false);
+            (decision.delete, decision.full.is_some())
+        };
+        assert_eq!(decide(8_500), (vec![], false));
+        assert_eq!(decide(8_550), (vec![0], false));
+        assert_eq!(decide(8_650), (vec![0, 100], false));
+        assert_eq!(decide(9_001), (vec![0, 100, 200], true));
+    }
+
+    #[test]
+    fn a_disk_of_the_queues_counts_as_that_of_the_log() {
+        let now = Millis(1_700_000_000_000);
+        let fresh: Vec<_> = segments(now.0).into_iter().map(|s| SegmentAge { modified: now, ..s }).collect();
+        let decide = |segments: &[SegmentAge], percent: u64| {
+            let queues = Some(DiskSpace { total: 100, available: 100 - percent });
+            let (disks, now) = (Disks { queues, ..used(5_000) }, (now, &Steps::default()));
+            let decision = decide(&options(vec![]), segments, 500, disks, now, false);
+            (decision.delete, decision.full)
+        };
+        assert_eq!(decide(&segments(now.0), 75), (vec![], None));
+        assert_eq!(decide(&segments(now.0), 76), (vec![0, 100, 200], None));
+        assert_eq!(decide(&fresh, 85), (vec![], None));
+        assert_eq!(decide(&fresh, 86), (vec![0], None), "what it gains is seen at the next look");
+        assert_eq!(decide(&fresh, 91), (vec![0], Some("disk of the consume queues and the index")));
+    }
+
+    /// Files written so many hours ago, oldest first, by a clock that may have been wrong; the ages they are given.
+    fn check_ages(steps: &Steps, written: &[i64], expected: &[i64]) {
+        let now = steps.seen.unwrap_or_default().wall;
+        let segment = |hours: &i64| SegmentAge { base: 0, modified: Millis(now.0 - hours * HOUR), bytes: 100 };
+        let segments: Vec<_> = written.iter().map(segment).collect();
+        let ages: Vec<i64> = steps.ages(&segments, now).iter().map(|age| age / HOUR).collect();
+        assert_eq!(ages, expected, "{written:?}");
+    }
+
+    #[test]
+    fn a_time_in_the_future_keeps_no_file() {
+        let steps = Steps::default();
+        check_ages(&steps, &[100, 90, 80], &[100, 90, 80]);
+        check_ages(&steps, &[100, -5_000, -4_000, 80, 0], &[100, 80, 80, 80, 0]);
+        check_ages(&steps, &[-2, -1], &[0, 0]);
+        // A clock that was behind makes only its own file old.
+        check_ages(&steps, &[3, 400_000, 1], &[3, 400_000, 1]);
+    }
+
+    #[test]
+    fn a_clock_that_is_set_forward_makes_no_file_old() {
+        let (mut steps, mut now) = (Steps::default(), Now::default());
+        let mut pass = |steps: &mut Steps, steady: i64, step: i64| {
+            now = now.plus(steady * HOUR);
+            now.wall = now.wall.plus(step * HOUR);
+            steps.see(now, 72 * HOUR);
+        };
+        pass(&mut steps, 1_000, 0);
+        pass(&mut steps, 1, 500);
+        check_ages(&steps, &[571, 501, 0], &[71, 1, 0]);
+        pass(&mut steps, 10, 300);
+        check_ages(&steps, &[811, 310, 5], &[11, 10, 5]);
+        pass(&mut steps, 1, -150);
+        check_ages(&steps, &[662, 5], &[12, 5]);
+        pass(&mut steps, 1, -600);
+        check_ages(&steps, &[63, 5], &[13, 5]);
+        // What is left of the first one has been before all that is kept.
+        pass(&mut steps, 100, 0);
+        assert_eq!(steps.forward, []);
+    }
+
+    #[test]
+    fn files_wait_until_what_is_made_of_them_is_durable() {
+        let spare = |settled, is_crammed| spare(vec![100, 200, 300], settled, is_crammed);
+        assert_eq!(spare(400, false), [100, 200, 300]);
+        assert_eq!(spare(300, false), [100, 200]);
+        assert!(spare(100, false).is_empty());
+        assert_eq!(spare(100, true), [100]);
+        assert_eq!(spare(300, true), [100, 200]);
+    }
+
+    #[test]
+    fn the_file_being_written_stays() {
+        let now = Millis(1_700_000_000_000);
+        let old: Vec<_> =
+            segments(now.0).into_iter().map(|s| SegmentAge { modified: Millis(0), ..s }).skip(4).collect();
+        let decide = |segments: &[SegmentAge], open| {
+            decide(&options(vec![]), segments, open, used(9_900), (now, &Steps::default()), false).delete
+        };
+        assert_eq!(decide(&old, 500), [400]);
+        // The first file of an empty log, seen while it is made: it was deleted, and every send failed.
+        let made: Vec<_> = [0, 100].map(|base| SegmentAge { base, modified: now, bytes: 0 }).into();
+        assert!(decide(&made[..1], 0).is_empty());
+        assert_eq!(decide(&made, 100), [0]);
+    }
+}

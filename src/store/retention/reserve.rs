@@ -1,0 +1,45 @@
+//! A little space and one inode that are kept back, so that a broker can start on a full disk and serve reads.
+//!
+//! The file `reserve` occupies them while there is plenty of space, and is deleted when a start finds none.
+
+use std::io;
+use std::path::Path;
+
+use crate::env::{Disk, DiskSpace, OpenMode};
+use crate::store::error::Error;
+
+/// Room for the small files that a start writes: `abort`, the epochs, and the Raft state of a DLedger member.
+const RESERVE_BYTES: usize = 64 << 10;
+/// The reserve is created when this many times its size is available.
+const PLENTY: u64 = 64;
+
+/// Creates or completes the reserve, if there is plenty of space.
+pub(crate) fn keep(disk: &dyn Disk, path: &Path, space: DiskSpace) -> Result<(), Error> {
+    if space.available < PLENTY * RESERVE_BYTES as u64 {
+        return Ok(());
+    }
+    let file = disk.open(path, OpenMode::Create { len: 0 }).map_err(Error::io("make", path))?;
+    if file.size().map_err(Error::io("look at", path))? >= RESERVE_BYTES as u64 {
+        return Ok(());
+    }
+    // Zeros could become a hole.
+    file.write_all_at(0, &[b'.'; RESERVE_BYTES]).and_then(|()| file.sync()).map_err(Error::io("write", path))
+}
+
+/// Removes the file `abort` at a clean stop. If the reserve is used up, `abort` becomes the new one, so that no other
+/// program takes the block and the inode that the next start needs.
+pub(crate) fn remove_abort(disk: &dyn Disk, abort: &Path, path: &Path) -> io::Result<()> {
+    if !disk.exists(path) && disk.rename(abort, path).is_ok() { Ok(()) } else { disk.remove(abort) }
+}
+
+/// Runs `act`. If the disk is full, deletes the reserve and runs it again.
+pub(crate) fn with_room<T>(disk: &dyn Disk, path: &Path, act: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
+    match act() {
+        Err(error) if error.is_disk_full() && disk.exists(path) => {
+            tracing::warn!(%error, "the disk is full, its reserve is used up");
+            disk.remove(path).map_err(Error::io("delete", path))?;
+            act()
+        }
+        done => done,
+    }
+}
