@@ -1,6 +1,6 @@
 //! The process around a container: threads, signals, exit codes.
 
-pub(super) mod banner;
+mod banner;
 pub(super) mod fd_budget;
 pub(super) mod host;
 pub(super) mod shutdown_deadline;

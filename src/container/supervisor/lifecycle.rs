@@ -33,10 +33,9 @@ use crate::store::Progress;
 
 use super::announce::{others_named, registration};
 use super::display_name;
-use super::host_names;
 use super::ports::{Ports, Reception};
 use super::restart::{Action, Event, Restart};
-use super::startup::start_broker;
+use super::startup::{self, start_broker};
 use super::status::{Serving, State};
 use crate::cluster::escape;
 use crate::cluster::masters;
@@ -245,7 +244,7 @@ impl Living {
         let began = self.now();
         let progress = Arc::new(Progress::default());
         self.state.send_replace(State::Starting { progress: Arc::clone(&progress) });
-        self.config = host_names::resolved(&self.config).await.map_err(Ended::Failed)?;
+        self.config = startup::resolved(&self.config).await.map_err(Ended::Failed)?;
         self.config = peers::known(&self.shared.env, &self.config).await;
         let reception = Reception::new(&self.config.identity, &progress, self.shared.registrar.clone());
         let weight = usize::try_from(self.config.limits.cpu_weight).unwrap_or(1);

@@ -9,13 +9,12 @@
 //! Invariants: a broker is in the table from before its first port is taken until after its lock is given back, so two
 //! brokers never meet on a port or a directory; the table is locked for look-ups only, never while something waits.
 
-pub(super) mod announce;
+mod announce;
 pub(super) mod display_name;
-pub(super) mod host_names;
 pub(super) mod lifecycle;
-pub(super) mod ports;
-pub(super) mod restart;
-pub(super) mod startup;
+mod ports;
+mod restart;
+mod startup;
 pub(super) mod status;
 pub(super) mod store_dirs;
 

@@ -1,10 +1,16 @@
-//! Opening one broker: its folder is looked at, its store recovered, its parts started.
+//! Startup of one broker: resolves its host names, checks its directories, recovers its store and starts its services.
+//!
+//! `brokerIP1` and `brokerIP2` may be host names. Clients and slaves are given the names. The IP address, which is stored
+//! in every message, is resolved again at each start because the address behind a name can change.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use tokio::net::lookup_host;
+
 use crate::broker::{self, Links, Started};
-use crate::config;
+use crate::config::{self, Addresses};
 use crate::env::{Env, TaskKind};
 use crate::store::Progress;
 
@@ -30,5 +36,64 @@ pub(super) async fn start_broker(
         Ok(Ok(started)) => started,
         Ok(Err(panicked)) => Err(panicked.to_string()),
         Err(error) => Err(error.to_string()),
+    }
+}
+
+/// The broker with the addresses that its host names have now.
+///
+/// # Errors
+/// Which name has none; the broker is started again later, as after any failure.
+pub(super) async fn resolved(broker: &Arc<config::Broker>) -> Result<Arc<config::Broker>, String> {
+    let Addresses { client, ha } = broker.addresses;
+    let [client_name, ha_name] = broker.host_names();
+    if client_name.is_none() && ha_name.is_none() {
+        return Ok(Arc::clone(broker));
+    }
+    let client = address("brokerIP1", client_name, client).await?;
+    let ha = address("brokerIP2", ha_name, ha).await?;
+    tracing::info!(broker = %broker.identity, %client, %ha, "host names looked up");
+    Ok(Arc::new(broker.at(Addresses { client, ha })))
+}
+
+/// IPv4 goes first: older clients know nothing else.
+async fn address(key: &str, name: Option<&str>, given: IpAddr) -> Result<IpAddr, String> {
+    let Some(name) = name else { return Ok(given) };
+    let found = lookup_host((name, 0)).await.map_err(|error| format!("{key} = {name} has no address: {error}"))?;
+    let addresses = found.map(|address| address.ip());
+    addresses.min_by_key(IpAddr::is_ipv6).ok_or_else(|| format!("{key} = {name} has no address"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use crate::config::Config;
+
+    async fn check(lines: &str, endpoints: [&str; 2], addresses: Result<[&str; 2], &str>) {
+        let text = format!("[[broker]]\nbrokerName = \"b\"\nlistenPort = 7000\n{lines}\n");
+        let (config, _) =
+            Config::load(Path::new("container.toml"), text.as_bytes(), &crate::container::outside()).unwrap();
+        let broker = Arc::new(config.brokers[0].clone());
+        assert_eq!([broker.client_endpoint(), broker.ha_endpoint()], endpoints);
+        match (resolved(&broker).await, addresses) {
+            (Ok(broker), Ok(expected)) => {
+                assert_eq!([broker.addresses.client, broker.addresses.ha].map(|ip| ip.to_string()), expected);
+                assert_eq!([broker.client_endpoint(), broker.ha_endpoint()], endpoints, "others are told the names");
+            }
+            (Err(error), Err(expected)) => assert!(error.starts_with(expected), "{error}"),
+            (found, _) => panic!("{:?}", found.map(|broker| broker.addresses)),
+        }
+    }
+
+    #[tokio::test]
+    async fn others_are_told_names_and_messages_have_addresses() {
+        check("brokerIP1 = \"10.0.0.1\"", ["10.0.0.1:7000", "10.0.0.1:7001"], Ok(["10.0.0.1"; 2])).await;
+        check("brokerIP1 = \"localhost\"", ["localhost:7000", "localhost:7001"], Ok(["127.0.0.1"; 2])).await;
+        let two = "brokerIP1 = \"localhost\"\nbrokerIP2 = \"10.0.0.2\"";
+        check(two, ["localhost:7000", "10.0.0.2:7001"], Ok(["127.0.0.1", "10.0.0.2"])).await;
+        let nowhere = "brokerIP1 = \"nowhere.invalid\"";
+        let endpoints = ["nowhere.invalid:7000", "nowhere.invalid:7001"];
+        check(nowhere, endpoints, Err("brokerIP1 = nowhere.invalid has no address")).await;
     }
 }

@@ -8,4 +8,4 @@ pub(super) mod prefault;
 pub(super) mod prepared;
 pub(crate) mod record;
 pub(super) mod segments;
-pub(super) mod tail_cache;
+mod tail_cache;

@@ -9,7 +9,6 @@ use super::super::job::{self, WriteTails};
 use super::super::options::{Commits, Options};
 use super::super::shared::{Shared, index_file_name};
 use super::checkpoint::Checkpoint;
-use super::deleted;
 use super::index::load_index;
 use super::lost_messages;
 use super::plan::{self, Evidence, Plan};
@@ -166,7 +165,7 @@ impl Recovery<'_> {
         loop {
             self.load(&plan)?;
             let is_whole = self.is_whole(&plan);
-            deleted::forget(&self.shared, self.disk, plan.start, &mut self.checkpoint)?;
+            forget_deleted_topics(&self.shared, self.disk, plan.start, &mut self.checkpoint)?;
             self.shortened.retain(|queue| !queue.is_deleted());
             let stop = if is_whole { Some(self.read_log(plan.start, rebuilding)?) } else { None };
             match stop {
@@ -472,4 +471,22 @@ impl Recovery<'_> {
         }
         self.checkpoint.store(self.disk, &self.shared.options.store.checkpoint())
     }
+}
+
+/// Deletes the queues of topics that were deleted when the log was written up to `start` or further. What they have got since, when they were
+/// made again, is read from the log. After a crash shortly after a deletion, such queues may still exist, whole or in part.
+fn forget_deleted_topics(
+    shared: &Shared,
+    disk: &dyn Disk,
+    start: PhysicalOffset,
+    checkpoint: &mut Checkpoint,
+) -> Result<(), Error> {
+    let topics = shared.deletions.since(start);
+    if topics.is_empty() {
+        return Ok(());
+    }
+    for queue in topics.iter().flat_map(|topic| shared.queues.remove(topic)) {
+        queue.delete();
+    }
+    job::delete_topics(shared, disk, &topics, checkpoint)
 }

@@ -11,10 +11,9 @@
 
 pub(super) mod checkpoint;
 pub(super) mod corruption;
-mod deleted;
 mod execute;
 mod index;
-pub(super) mod lost_messages;
+mod lost_messages;
 mod missing_log;
 mod plan;
 mod repair;

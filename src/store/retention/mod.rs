@@ -4,6 +4,6 @@ pub(super) mod admission;
 pub(super) mod disk_limits;
 pub(super) mod disk_usage;
 pub(super) mod maintenance;
-pub(super) mod pins;
+mod pins;
 pub(super) mod policy;
 pub(super) mod reserve;
