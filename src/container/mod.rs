@@ -1,32 +1,43 @@
-//! The container: one process, one runtime, one pool of I/O threads, any number of brokers.
+//! The container: any number of brokers in one process, sharing one runtime and one I/O pool (Java: `BrokerContainer`).
 //!
 //! ```text
-//!                      container.toml
-//!                            |
-//!  902, 903, 25, 26 -> requests -> supervisor -> one life for each broker: ports, store, reception, registration, restart
-//!                            |          |
-//!     registration: NameServers   members: DLedger groups
-//!                                       status -> pages (/livez /readyz /brokers /metrics), table at start
+//! container.toml ------------------------+
+//!                                        v
+//! requests 902, 903, 25, 26 --> admin --> supervisor --> one lifecycle task per broker:
+//!                                           |            ports, store, request handling, registration, restart
+//!                                           |              |--> cluster::registration: NameServers
+//!                                           |              '--> dledger, cluster::members: DLedger groups
+//!                                           '--> status --> http (/livez /readyz /brokers /metrics), startup banner
 //! ```
 //!
-//! Start, in this order, each step undone when a later one fails:
+//! `process/` runs a container as a program, and `api.rs` embeds one in another program. `controller.rs` hosts the
+//! embedded Controller.
 //!
-//! 1. the runtime and the pool (`process`), sized once from the configuration;
-//! 2. the NameServer and the Controller inside with their ports, so that brokers find them;
-//! 3. the HTTP endpoint, so that recovery can be watched;
-//! 4. the container's own ports, and the Proxy's;
-//! 5. all brokers at once, each: ports, store, reception, registration.
+//! Startup runs in this order. If a step fails, the earlier steps are undone.
 //!
-//! Shutdown, in this order:
+//! 1. The runtime and the I/O pool (`process`), sized once from the configuration.
+//! 2. The embedded NameServer and Controller with their ports, so that brokers can reach them.
+//! 3. The HTTP endpoint, so that recovery can be monitored.
+//! 4. The container's admin ports and the Proxy's ports.
+//! 5. All brokers concurrently. Each binds its ports, opens its store, starts to handle requests and registers.
 //!
-//! 1. the container's own ports close, nothing is added any more; the Proxy answers the calls that it has and closes;
-//! 2. all brokers at once, each: unregistered, no more requests read, answers in flight, flushed, persisted, lock given back;
-//! 3. the Controller inside, which masters needed to hand over; the NameServer inside, its port first;
-//! 4. the streams between members of DLedger groups, the registrar, the HTTP endpoint, every task that is left.
+//! Shutdown runs in this order:
 //!
-//! Invariants: one way in for every role; the number of threads does not depend on the number of brokers; what happens to one
-//! broker ends no other and not the process; a failed start or addition leaves nothing behind.
-//! Must not know: what a broker does with a request, how messages are stored.
+//! 1. The admin ports close, so no more brokers can be added. The Proxy completes its calls in flight and closes.
+//! 2. All brokers stop concurrently. Each unregisters, stops reading requests, sends its pending responses, flushes its
+//!    store, persists its metadata and releases its lock.
+//! 3. The embedded Controller stops; masters needed it until now to hand over. Then the embedded NameServer closes its
+//!    port and stops.
+//! 4. The streams between DLedger members, the registrar, the HTTP endpoint and all remaining tasks stop.
+//!
+//! Invariants:
+//!
+//! - Brokers of every role are started by the same code.
+//! - The number of threads does not depend on the number of brokers.
+//! - A broker's failure stops neither another broker nor the process.
+//! - A failed start or addition leaves nothing behind.
+//!
+//! This module must not depend on how a broker handles a request or how messages are stored.
 
 mod admin;
 mod api;

@@ -1,34 +1,62 @@
-//! One broker's messages on disk, in Java's layout byte for byte.
+//! The message store of one broker. Its files have the Java broker's layout, byte for byte (Java:
+//! `DefaultMessageStore`).
 //!
 //! ```text
-//!  append --one write--> commitlog/00000000000000000000 ... --sync--> Event::Flushed
-//!     |                        |
-//!     | bytes in memory        | read again when memory had no room
-//!     v                        v
-//!  follow ---> consumequeue/TOPIC/QUEUE/...  (memory tail, written by jobs)  ---> Arrival wakes long polls
-//!         \--> index/yyyyMMddHHmmssSSS       (memory keys, written by jobs)
-//!  timers/ --> timerlog/, timerwheel, config/timercheck: the timer topic by time, kept by a job of its own
-//!  append_raw (a follower: its master's bytes, whole records only) takes the place of append; role: who assigns numbers
-//!  View ----> queue unit -> record, from many tasks, without locks held across I/O
-//!  checkpoint: up to where all of it is durable          abort: a broker runs or crashed          lock: one process
-//!  deletedTopics: what recovery must not bring back      reserve: space for a start on a full disk
-//!  queueEnds: where queues end whose messages have all expired, here or before this copy of the log began
+//! append --one write--> commitlog/00000000000000000000 ... --fsync--> Event::Flushed
+//!    |                      |
+//!    | bytes in memory      | read back if they did not fit in memory
+//!    v                      v
+//! dispatch --> consumequeue/TOPIC/QUEUE/...  (tail in memory, written by jobs) --> Arrival wakes long polls
+//!         \--> index/yyyyMMddHHmmssSSS       (keys in memory, written by jobs)
+//!
+//! View --> consume queue entry --> record    (from many tasks; no lock is held across I/O)
 //! ```
 //!
-//! [`Store`] is owned by one task. What may block is a [`Job`]: the owner runs it on the I/O pool and gives the result back,
-//! so the store runs the same under a simulator, which decides when and whether jobs end.
+//! - `commit_log/`: the record format, appends and the flush policy.
+//! - `dispatch/`: turns confirmed records into consume queue entries and index keys.
+//! - `consume_queue/`: the consume queues, including those of lite topics, and topic deletion.
+//! - `index/`: lookup by message key.
+//! - `timers/`: the timer wheel, which indexes the timer topic by time and is maintained by its own job.
+//! - `read/`: [`View`], through which all reads go.
+//! - `replica/`: a follower's writes. `append_raw` replaces `append` and writes the master's bytes, in whole records
+//!   only.
+//! - `retention/`: deletion of old files, disk space limits and background maintenance.
+//! - `recovery/`: opening a store after a shutdown or a crash, and repairing corruption.
+//! - `files/`: file names, the open file cache and the ownership marker.
+//! - `role.rs`: the switch between leading and following, which determines whether this store assigns queue offsets.
 //!
-//! The log of a DLedger group holds changes of its topics and groups as records of a topic of their own (`Options::commits`). The store hands them to
-//! its owner as it dispatches them, and forgets the queues of a topic where such a record says that it is gone; what they mean else it does not know.
+//! Other files on disk include:
 //!
-//! The log only grows, except that a follower cuts its end back (`cut`). Readers look at the number of cuts before and after
-//! what they read.
+//! - `checkpoint`: the offset up to which the log, the queues and the index are all durable.
+//! - `abort`: exists while a broker runs, and so also after a crash.
+//! - `lock`: keeps a second process out.
+//! - `deletedTopics`: topics that recovery must not bring back.
+//! - `reserve`: disk space held back for a start on a full disk.
+//! - `queueEnds`: the max offsets of queues whose messages have all expired, here or before this replica's log began.
+//! - `timerlog/`, `timerwheel` and `config/timercheck`: the timer wheel.
 //!
-//! Invariants, asserted where they change: `dispatched <= confirmed <= written` and `flushed <= written`; queue offsets
-//! are gapless; a file is synced before the checkpoint says so; a file of the log goes when all that is made of it is durable; a failed sync or write of the log ends all writing
-//! (never retried: after a failed sync nobody knows what the kernel still has); a full disk refuses and recovers.
+//! One task owns the [`Store`]. Work that may block is a [`Job`], which the owner runs on the I/O pool and whose result
+//! it passes back. The store therefore runs unchanged in a simulator, which decides when and whether each job
+//! completes.
 //!
-//! Must not know: who waits for a flush, topics' settings, consumers, the network.
+//! In a DLedger group, the log also holds changes to topics and subscription groups, as records of a dedicated topic
+//! (`Options::commits`). The store passes these records to its owner as it dispatches them. It removes a topic's queues
+//! when such a record deletes the topic, and does not interpret them otherwise.
+//!
+//! The log only grows, except when a follower truncates it (`replica/truncate.rs`). Readers detect that by comparing
+//! the truncation count before and after a read.
+//!
+//! Invariants, asserted where the state changes:
+//!
+//! - `dispatched <= confirmed <= written` and `flushed <= written`.
+//! - Queue offsets have no gaps.
+//! - A file is fsynced before the checkpoint covers it.
+//! - A commit log file is deleted only when everything derived from it is durable.
+//! - A failed write or fsync of the log stops all writing. It is never retried, because after a failed fsync it is
+//!   unknown which data the kernel still holds.
+//! - A full disk causes appends to be rejected, and they resume when space is free.
+//!
+//! This module must not depend on topic configuration, consumers, the network, or which requests wait for a flush.
 
 mod commit_log;
 mod consume_queue;

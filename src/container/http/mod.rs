@@ -1,4 +1,10 @@
-//! The HTTP endpoint.
+//! The container's HTTP endpoint: `/livez`, `/readyz`, `/brokers` and `/metrics`. The server itself is `observe::http`.
+//!
+//! `routes` responds to each path. `scrape` collects the metrics of the process and of every broker, and
+//! `broker_metrics` converts a broker's snapshot to series with the Java broker's names (Java: `BrokerMetricsManager`).
+//!
+//! Invariant: requests are served only after the configured brokers are in the supervisor's table. With an empty table,
+//! `/readyz` would report that all brokers are ready.
 
 mod broker_metrics;
 pub(super) mod routes;

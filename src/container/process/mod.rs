@@ -1,4 +1,14 @@
-//! The process around a container: threads, signals, exit codes.
+//! The process around a container: threads, signals and exit codes (Java: `BrokerContainerStartup`).
+//!
+//! `host` provides the machine's properties and the real `Env`. `fd_budget` divides file descriptors between stores and
+//! connections. `banner` prints the table of brokers after startup, and `shutdown_deadline` decides how long a shutdown
+//! may take.
+//!
+//! Invariants:
+//!
+//! - The runtime and the I/O pool are sized once, from the configuration.
+//! - Connections cannot use the file descriptors that are reserved for stores.
+//! - A shutdown has a deadline, so that the process can report unsaved data before a service manager kills it.
 
 mod banner;
 pub(super) mod fd_budget;

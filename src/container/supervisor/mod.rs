@@ -1,13 +1,21 @@
-//! Which brokers there are: added, removed, all stopped.
+//! The supervisor: the table of brokers, which adds, removes and stops them (Java: `BrokerContainer.addBroker`,
+//! `removeBroker`).
 //!
 //! ```text
 //! container.toml --\
-//!                   add --> table (identity -> configuration, life) --> remove, stop
+//!                   add --> table (identity -> configuration, lifecycle task) --> remove, stop
 //! ADD_BROKER 902 --/
 //! ```
 //!
-//! Invariants: a broker is in the table from before its first port is taken until after its lock is given back, so two
-//! brokers never meet on a port or a directory; the table is locked for look-ups only, never while something waits.
+//! Each broker has a `lifecycle` task. It binds the broker's `ports`, opens the broker (`startup`, after the checks in
+//! `store_dirs`), registers it with the NameServers (`announce`) and restarts it after a failure (`restart`). `status`
+//! and `display_name` describe a broker to operators.
+//!
+//! Invariants:
+//!
+//! - A broker is in the table from before it binds its first port until after it releases its store lock, so two
+//!   brokers never share a port or a directory.
+//! - The table's lock is held only for lookups, never while waiting.
 
 mod announce;
 pub(super) mod display_name;

@@ -1,4 +1,17 @@
-//! Consume queues.
+//! Consume queues: for each queue of a topic, the index from queue offset to commit log record (Java: `ConsumeQueue`,
+//! `ConsumeQueueStore`).
+//!
+//! `queue` is one queue and `table` holds all of them. The newest entries are in memory (`tail`), and `queue_files`
+//! loads the rest at startup. `next_offsets` and `end_offsets` determine where each queue continues when the store
+//! starts to assign offsets. `lite` and `lite_deletions` create and delete the queues of lite topics. `deleted_topics`
+//! and `tombstones` record topic deletions.
+//!
+//! Invariants:
+//!
+//! - Queue offsets have no gaps, and a queue does not restart from 0 when all its messages have expired.
+//! - An entry leaves the in-memory tail only after it is in the file, so a reader finds it in one or the other.
+//! - Queues are derived from the commit log, and recovery can rebuild them from it.
+//! - A topic's deletion is on disk before it is acknowledged, so recovery does not bring the topic back.
 
 pub(super) mod deleted_topics;
 pub(super) mod end_offsets;

@@ -1,4 +1,11 @@
-//! The store's files.
+//! The store's files and directories: their names (`layout`), the cache of open files (`open_files`) and the marker
+//! that ties a directory to one broker (`owner`). Java has the names in `StorePathConfigHelper`.
+//!
+//! Invariants:
+//!
+//! - The number of cached open files is bounded. The least recently used file is closed first.
+//! - The ownership marker is checked before recovery, so a wrong path cannot make a broker serve or truncate another
+//!   broker's log.
 
 pub(crate) mod layout;
 pub(super) mod open_files;

@@ -1,4 +1,14 @@
-//! The read path.
+//! The read path: pulls, lookups and queries (Java: `DefaultMessageStore.getMessage` and the other query methods).
+//!
+//! `view` is the handle that readers share. `get_message` reads for a consumer, `queue_scan` reads for the broker's own
+//! services, and `time_search` finds a queue offset by timestamp. `gather` copies records into one buffer, using
+//! `block_cache` to share file reads between consumers.
+//!
+//! Invariants:
+//!
+//! - Any number of tasks may read while the store's owner writes. No lock is held across I/O.
+//! - A cache-only read never waits for the disk. It fails with `ReadError::WouldBlock` instead.
+//! - Readers compare the log's truncation count before and after a read, and a truncation invalidates cached blocks.
 
 pub(super) mod block_cache;
 mod gather;

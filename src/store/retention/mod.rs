@@ -1,4 +1,17 @@
-//! Retention and disk space.
+//! Retention and disk space: deletion of old files, limits on appends, and background maintenance (Java:
+//! `CleanCommitLogService`, `CleanConsumeQueueService` and `FlushConsumeQueueService`).
+//!
+//! `maintenance` schedules the background jobs. One of them, `disk_usage`, measures the disks. From its result,
+//! `policy` chooses the commit log files to delete, `pins` protects those with pending work, and `disk_limits` computes
+//! the limits that `admission` checks appends against. `reserve` holds back enough space to start on a full disk.
+//!
+//! Invariants:
+//!
+//! - One maintenance job runs at a time.
+//! - A commit log file is deleted only when the queues, the index and the tables derived from it are durable.
+//! - Pending work, such as a timer message, is copied forward before its file is deleted. It is dropped only as a last
+//!   resort on a full disk (see `pins`).
+//! - Sends are rejected early enough to leave space for those copies.
 
 pub(super) mod admission;
 pub(super) mod disk_limits;
