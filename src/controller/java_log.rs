@@ -11,10 +11,10 @@ use serde::Deserialize;
 use super::groups::{Group, Groups, LEASE_MILLIS_MAX, Master, Replica};
 use super::snapshot::Snapshot;
 use crate::env::{Disk, OpenMode};
+use crate::protocol::dledger_entry::{Found, Mark, find_any};
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::json::from_java;
 use crate::protocol::raft::{LogEnd, Term};
-use crate::tools::import::entry::{Found, Mark, find_any};
 
 const ALTER_SYNC_STATE_SET: u16 = 1;
 const APPLY_BROKER_ID: u16 = 2;

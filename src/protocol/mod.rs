@@ -14,6 +14,7 @@ pub mod batch;
 pub mod body;
 pub mod codes;
 pub mod command;
+pub(crate) mod dledger_entry;
 pub mod filter;
 pub mod frame;
 pub mod ha;

@@ -71,8 +71,8 @@ impl Account {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{Message, record};
     use super::*;
+    use crate::protocol::dledger_entry::testing::{Message, record};
     use crate::protocol::record::BodyCrc;
 
     fn account(messages: &[Message<'_>]) -> Account {

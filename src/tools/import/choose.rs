@@ -2,7 +2,7 @@
 //!
 //! Of equal logs the one of the last leader: a follower's topics and offsets are up to 10 s older than its leader's.
 
-use super::entry::Mark;
+use crate::protocol::dledger_entry::Mark;
 
 /// One member as an election sees it, and what it knows to be committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

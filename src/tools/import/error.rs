@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use super::entry::Damage;
 use crate::config;
+use crate::protocol::dledger_entry::Damage;
 use crate::protocol::ids::PhysicalOffset;
 use crate::store::Error;
 

@@ -5,7 +5,7 @@
 //!  --from ROOT --source--> ...
 //!                 |  choose: last term, then last index, as an election would
 //!                 v
-//!  walk: entry by entry (entry: 48 bytes of head, checks) --record--> place: its new PHYSICALOFFSET --> target: commitlog/
+//!  walk: entry by entry (protocol::dledger_entry, checks) --record--> place: its new PHYSICALOFFSET --> target: commitlog/
 //!                 |                                          '--> account: what was met            config/*.json copied
 //!                 '-- the end: torn, or damage with entries behind it                                  |
 //!  report <--- rename <to>.importing to <to> <--- stop in order <--- Store::open builds queues and index from the log
@@ -23,12 +23,11 @@
 //! the log is believed only if no later entry stands behind it; every record is checked when it is read, when it is placed, and once more
 //! when queues are built.
 //!
-//! `entry`, `choose`, `place`, `account` and `report` are pure. Must not know: who will serve the store.
+//! `protocol::dledger_entry`, `choose`, `place`, `account` and `report` are pure. Must not know: who will serve the store.
 
 mod account;
 mod arguments;
 mod choose;
-pub(crate) mod entry;
 mod error;
 mod place;
 mod report;
@@ -38,12 +37,10 @@ mod settings;
 mod source;
 mod target;
 #[cfg(test)]
-mod testing;
-#[cfg(test)]
 mod tests;
 mod walk;
 
+pub use crate::protocol::dledger_entry::Damage;
 pub use arguments::Arguments;
-pub use entry::Damage;
 pub use error::ImportError;
 pub use run::{Machine, run};

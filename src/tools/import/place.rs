@@ -127,8 +127,8 @@ fn put(record: &mut [u8], at: usize, position: PhysicalOffset) {
 mod tests {
     use proptest::prelude::*;
 
-    use super::super::testing::{Message, record};
     use super::*;
+    use crate::protocol::dledger_entry::testing::{Message, record};
     use crate::protocol::record::BodyCrc;
     use crate::protocol::sys_flag;
     use crate::store::record::{Found, find};

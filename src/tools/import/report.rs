@@ -170,8 +170,8 @@ fn notes(outcome: &Outcome<'_>) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::entry::{Damage, Mark};
     use super::*;
+    use crate::protocol::dledger_entry::{Damage, Mark};
 
     fn line(root: &'static str, last: Option<(i64, i64)>, crashed: bool) -> MemberLine<'static> {
         let last = last.map(|(term, index)| Mark { term, index });

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use super::account::Account;
 use super::arguments::Arguments;
 use super::choose;
-use super::entry::{Entry, HEAD_BYTES, Kind};
 use super::error::ImportError;
 use super::place::Placer;
 use super::report::{self, MemberLine, Outcome};
@@ -16,6 +15,7 @@ use super::target::{Output, Target};
 use super::walk::{self, End};
 use crate::config::Outside;
 use crate::env::Disk;
+use crate::protocol::dledger_entry::{Damage, Entry, HEAD_BYTES, Kind};
 use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::store::Options;
@@ -165,7 +165,7 @@ impl Import<'_> {
                 path: entries.path_of(end.at),
                 at: end.at,
                 within: (end.at - entries.first()).rem_euclid(entries.file_bytes()),
-                damage: end.damage.clone().unwrap_or(super::entry::Damage::Hole),
+                damage: end.damage.clone().unwrap_or(Damage::Hole),
                 behind,
             }),
         }

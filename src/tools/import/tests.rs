@@ -6,11 +6,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::entry::Mark;
-use super::testing::{Message, entry_of, outside, record};
 use super::{Arguments, Damage, ImportError, Machine, run};
-use crate::config::Config;
+use crate::config::{Config, Outside};
 use crate::env::{Disk, SystemDisk};
+use crate::protocol::dledger_entry::Mark;
+use crate::protocol::dledger_entry::testing::{Message, entry_of, record};
 use crate::protocol::ids::{Millis, Now, PhysicalOffset, QueueId};
 use crate::protocol::record::{BodyCrc, blank};
 use crate::store::Options;
@@ -20,6 +20,17 @@ use crate::store::layout::offset_name;
 use crate::store::record::{self, Found};
 
 const FILE: usize = 4096;
+
+/// A machine of which the configuration knows nothing but files.
+fn outside() -> Outside {
+    Outside {
+        read: Box::new(|path| SystemDisk.read(path)),
+        var: Box::new(|_| None),
+        local_address: std::net::Ipv4Addr::LOCALHOST.into(),
+        current_dir: "/".into(),
+        cores: 1,
+    }
+}
 
 /// A member's directory that is being made.
 struct Member {

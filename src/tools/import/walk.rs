@@ -1,8 +1,8 @@
 //! From entry to entry through the data files, and what the end means.
 
-use super::entry::{self, Damage, Entry, Found, HEAD_BYTES, Mark};
 use super::error::ImportError;
 use super::row::Row;
+use crate::protocol::dledger_entry::{self, Damage, Entry, Found, HEAD_BYTES, Mark};
 use crate::protocol::ids::PhysicalOffset;
 use crate::store::Error;
 
@@ -24,7 +24,7 @@ pub(super) fn walk(row: &Row, from: PhysicalOffset, each: Each<'_>) -> Result<En
     let (mut reader, mut last) = (row.reader(from), None);
     while !reader.is_at_end() {
         let (bytes, at) = (reader.bytes(), reader.position());
-        match entry::find(&bytes, at, reader.room(), last) {
+        match dledger_entry::find(&bytes, at, reader.room(), last) {
             Found::Entry(entry) => {
                 each(&entry, at)?;
                 last = Some(entry.mark);
@@ -78,7 +78,7 @@ pub(super) fn entry_behind(row: &Row, end: &End) -> Result<Option<PhysicalOffset
                 // Nearly all positions end here.
                 bytes[..3] == [0; 3] && bytes[3] != 0 && {
                     let position = reader.position() + i64::try_from(*at).unwrap_or(0);
-                    entry::seems_later(bytes, position, end.last)
+                    dledger_entry::seems_later(bytes, position, end.last)
                 }
             };
             if let Some(at) = (0..heads).find(seems_later) {

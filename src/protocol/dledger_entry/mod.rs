@@ -8,11 +8,14 @@
 //! At the end of a file stands `-1 i32, remaining i32`. Both CRCs of the head are 0: DLedger never computes them, so a body is checked by
 //! the record's own.
 
+#[cfg(test)]
+pub(crate) mod testing;
+
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::record::{BodyCrc, RecordError, RecordView};
 
 /// Bytes before the body.
-pub(super) const HEAD_BYTES: usize = 48;
+pub(crate) const HEAD_BYTES: usize = 48;
 /// Bytes of the filler that have a meaning; so many are always left at the end of a file.
 const BLANK_BYTES: usize = 8;
 
@@ -43,7 +46,7 @@ pub(crate) enum Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Entry<'a> {
     pub(crate) mark: Mark,
-    pub(super) kind: Kind,
+    pub(crate) kind: Kind,
     pub(crate) body: &'a [u8],
 }
 
@@ -140,7 +143,7 @@ pub enum Damage {
 }
 
 /// Looks at what stands at `position`, with `room` bytes from there to the end of its file; `last` is the entry before it.
-pub(super) fn find(bytes: &[u8], position: PhysicalOffset, room: usize, last: Option<Mark>) -> Found<'_> {
+pub(crate) fn find(bytes: &[u8], position: PhysicalOffset, room: usize, last: Option<Mark>) -> Found<'_> {
     match find_any(bytes, position, room, last) {
         Found::Entry(entry) if entry.kind == Kind::Message => {
             check_record(entry.body, position + HEAD_BYTES as i64).map_or_else(Found::Damaged, |()| Found::Entry(entry))
@@ -211,7 +214,7 @@ fn check_record(body: &[u8], position: PhysicalOffset) -> Result<(), Damage> {
 }
 
 /// Whether an entry later than `last` seems to begin here: enough to know that what stands before it is no torn end.
-pub(super) fn seems_later(bytes: &[u8], position: PhysicalOffset, last: Option<Mark>) -> bool {
+pub(crate) fn seems_later(bytes: &[u8], position: PhysicalOffset, last: Option<Mark>) -> bool {
     matches!(int(bytes, 0), Some(MAGIC_MESSAGE | MAGIC_NOTHING | MAGIC_MEMBERS))
         && long(bytes, 24) == Some(position.0)
         && int(bytes, 4).zip(int(bytes, 44)).is_some_and(|(size, body)| body >= 0 && size == body.saturating_add(48))
@@ -228,7 +231,7 @@ fn long(bytes: &[u8], at: usize) -> Option<i64> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{entry_of, record_at};
+    use super::testing::{entry_of, record_at};
     use super::*;
 
     const POSITION: PhysicalOffset = PhysicalOffset(4096);

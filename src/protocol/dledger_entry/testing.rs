@@ -1,21 +1,19 @@
-//! Records and entries for the tests of this folder.
+//! Builders of records and DLedger entries for tests.
 
 use bytes::BytesMut;
 
-use super::entry::Mark;
-use crate::config::Outside;
-use crate::env::{Disk, SystemDisk};
+use super::Mark;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::record::{NewRecord, encode, patch};
 
 /// What the tests vary.
-pub(super) struct Message<'a> {
-    pub(super) topic: &'a str,
-    pub(super) queue_offset: i64,
-    pub(super) sys_flag: i32,
-    pub(super) prepared: i64,
-    pub(super) properties: &'a str,
-    pub(super) body: &'a [u8],
+pub(crate) struct Message<'a> {
+    pub(crate) topic: &'a str,
+    pub(crate) queue_offset: i64,
+    pub(crate) sys_flag: i32,
+    pub(crate) prepared: i64,
+    pub(crate) properties: &'a str,
+    pub(crate) body: &'a [u8],
 }
 
 impl Default for Message<'_> {
@@ -25,7 +23,7 @@ impl Default for Message<'_> {
 }
 
 /// A record of this position.
-pub(super) fn record(position: i64, message: &Message<'_>) -> Vec<u8> {
+pub(crate) fn record(position: i64, message: &Message<'_>) -> Vec<u8> {
     let host = "127.0.0.1:10911".parse().unwrap();
     let record = NewRecord {
         topic: message.topic,
@@ -47,27 +45,16 @@ pub(super) fn record(position: i64, message: &Message<'_>) -> Vec<u8> {
 }
 
 /// A record of this position, topic and body.
-pub(super) fn record_at(position: i64, topic: &str, body: &[u8]) -> Vec<u8> {
+pub(crate) fn record_at(position: i64, topic: &str, body: &[u8]) -> Vec<u8> {
     record(position, &Message { topic, body, ..Message::default() })
 }
 
 /// An entry of this position around a body.
-pub(super) fn entry_of(magic: i32, mark: Mark, position: i64, body: &[u8]) -> Vec<u8> {
+pub(crate) fn entry_of(magic: i32, mark: Mark, position: i64, body: &[u8]) -> Vec<u8> {
     let size = i32::try_from(body.len()).unwrap();
     let mut bytes = [magic, size + 48].map(i32::to_be_bytes).concat();
     bytes.extend([mark.index, mark.term, position].map(i64::to_be_bytes).concat());
     bytes.extend([0, 0, 0, size].map(i32::to_be_bytes).concat());
     bytes.extend_from_slice(body);
     bytes
-}
-
-/// A machine of which the configuration knows nothing but files.
-pub(super) fn outside() -> Outside {
-    Outside {
-        read: Box::new(|path| SystemDisk.read(path)),
-        var: Box::new(|_| None),
-        local_address: std::net::Ipv4Addr::LOCALHOST.into(),
-        current_dir: "/".into(),
-        cores: 1,
-    }
 }
