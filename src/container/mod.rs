@@ -61,7 +61,7 @@ use crate::env::{Env, Tasks};
 use crate::namesrv;
 use crate::observe::http::{Bound, Server};
 use crate::protocol::requests::Port;
-use crate::proxy::Proxy;
+use crate::proxy::{NameServerAddresses, Proxy};
 use crate::remoting::{Client, Limits, Service, Transport};
 
 use crate::cluster::masters::Masters;
@@ -225,8 +225,8 @@ async fn start(config: Config, outside: Outside, env: &Env) -> Result<Container,
         false => None,
     };
 
-    let proxy =
-        config.proxy.as_ref().map(|options| Proxy::start(options, &registrar, env, &dispatch, &metrics)).transpose()?;
+    let start_proxy = |options| Proxy::start(options, namesrv_addresses(registrar.clone()), env, &dispatch, &metrics);
+    let proxy = config.proxy.as_ref().map(start_proxy).transpose()?;
 
     supervisor.start_all();
     // Only now: a page without brokers would say that all are ready.
@@ -237,6 +237,10 @@ async fn start(config: Config, outside: Outside, env: &Env) -> Result<Container,
     let pages = http::routes::Pages::new(supervisor.clone(), registrar.clone(), env, scrape);
     let http = http.map(|bound| bound.serve(Arc::new(pages), &env.tasks));
     Ok(Container { supervisor, registrar, members, namesrv, controller, http, proxy, ports, tasks: env.tasks.clone() })
+}
+
+fn namesrv_addresses(registrar: Registrar) -> NameServerAddresses {
+    Box::new(move || registrar.status().into_iter().map(|server| server.address).collect())
 }
 
 async fn start_namesrv(

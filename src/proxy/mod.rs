@@ -40,7 +40,6 @@ use std::time::Duration;
 
 use tokio::sync::Semaphore;
 
-use crate::cluster::registration::Registrar;
 use crate::config;
 use crate::dispatch::{self, Dispatch, Opened};
 use crate::env::{Env, TaskKind, Tasks, Tls};
@@ -52,6 +51,10 @@ pub(crate) use certificate::load as load_certificate;
 pub use error::Error;
 pub use metrics::Figures;
 pub use receipts::{Receipt, TransactionId};
+
+/// Returns the addresses of the container's NameServers, which the Proxy uses if it has none configured. It is called for
+/// each query, because the list can change at run time.
+pub type NameServerAddresses = Box<dyn Fn() -> Vec<String> + Send + Sync>;
 
 /// How long a Proxy that stops waits for the calls that it has.
 const STOP_PATIENCE: Duration = Duration::from_secs(3);
@@ -90,7 +93,7 @@ impl Proxy {
     /// When a port is taken, or the certificate cannot be read.
     pub fn start(
         options: &config::Proxy,
-        registrar: &Registrar,
+        container_servers: NameServerAddresses,
         env: &Env,
         dispatch: &Dispatch,
         recorder: &ProcessMetrics,
@@ -105,7 +108,7 @@ impl Proxy {
         })?;
         let outgoing = env.tasks.child();
         let client = || Client::new(&owner, dispatch.transport(), Arc::clone(&env.clock), &outgoing, None);
-        let routes = Arc::new(routes::Routes::new(&options.namesrv_addrs, registrar, &client(), &env.clock));
+        let routes = Arc::new(routes::Routes::new(&options.namesrv_addrs, container_servers, &client(), &env.clock));
         let shared = Arc::new(Shared {
             options: options.clone(),
             env: Env { tasks: env.tasks.child(), ..env.clone() },

@@ -7,10 +7,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::Error;
 use super::brokers::{ANSWER_PATIENCE, SHORT_PATIENCE, body_of, command, success};
 use super::cache::Cache;
-use crate::cluster::registration::Registrar;
+use super::{Error, NameServerAddresses};
 use crate::env::Clock;
 use crate::protocol::body::route::{BrokerData, ClusterInfo, TopicRouteData};
 use crate::protocol::codes::{request, response};
@@ -30,7 +29,7 @@ const AGE_IN_DOUBT: Duration = Duration::from_millis(200);
 pub(super) struct Routes {
     /// The Proxy's own NameServers; without any, those at which the container registers.
     named: Vec<String>,
-    registrar: Registrar,
+    container_servers: NameServerAddresses,
     /// The one that is asked first.
     preferred: AtomicUsize,
     client: Client,
@@ -67,10 +66,15 @@ pub(super) struct Share {
 }
 
 impl Routes {
-    pub(super) fn new(named: &[String], registrar: &Registrar, client: &Client, clock: &Arc<dyn Clock>) -> Routes {
+    pub(super) fn new(
+        named: &[String],
+        container_servers: NameServerAddresses,
+        client: &Client,
+        clock: &Arc<dyn Clock>,
+    ) -> Routes {
         Routes {
             named: named.to_vec(),
-            registrar: registrar.clone(),
+            container_servers,
             preferred: AtomicUsize::new(0),
             client: client.clone(),
             clock: Arc::clone(clock),
@@ -149,7 +153,7 @@ impl Routes {
 
     fn servers(&self) -> Vec<String> {
         match self.named.is_empty() {
-            true => self.registrar.status().into_iter().map(|server| server.address).collect(),
+            true => (self.container_servers)(),
             false => self.named.clone(),
         }
     }
