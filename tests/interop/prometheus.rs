@@ -360,11 +360,16 @@ async fn a_prometheus_loses_nothing_while_brokers_come_and_go() -> Outcome<()> {
 /// would never send to or consume from a broker that registers after its start.
 async fn until_routed(client: &Peer, fleet: &Fleet, topic: &str) {
     let namesrv = format!("127.0.0.1:{}", fleet.namesrv);
-    until(&format!("a, b, c and e are in the route of {topic}"), || async {
+    // A broker that has failed to start several times waits up to a minute before it tries again.
+    let deadline = Instant::now() + Duration::from_secs(60) + DEADLINE;
+    loop {
         let masters = client.route(&namesrv, topic).await.unwrap_or_default();
-        masters.iter().map(|(name, _)| name.as_str()).eq(["a", "b", "c", "e"])
-    })
-    .await;
+        if masters.iter().map(|(name, _)| name.as_str()).eq(["a", "b", "c", "e"]) {
+            return;
+        }
+        assert!(Instant::now() < deadline, "the route of {topic} has only {masters:?}");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
 }
 
 /// A consumer gives a message up.
