@@ -39,7 +39,6 @@ impl Child {
     }
 
     /// With `container.toml` and all data.
-    #[allow(dead_code, reason = "asked for by tests of the benchmark")]
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }
