@@ -9,8 +9,8 @@
 //! ```
 //!
 //! What a broker knows is divided among parts. They own their tables, are tested alone and know nothing of each other; a function names those
-//! that it borrows, and all of them may look at the [`turn::Turn`]: time, settings, log, role. What needs most of them has the whole
-//! [`core::Core`]: the order of events, the answer gate, changes of role, sends, pulls, and the entries of POP, lite topics and transactions.
+//! that it borrows, and all of them may look at the [`engine::context::Turn`]: time, settings, log, role. What needs most of them has the whole
+//! [`engine::core::Core`]: the order of events, the answer gate, changes of role, sends, pulls, and the entries of POP, lite topics and transactions.
 //!
 //! ```text
 //! catalogue/    topics, groups and their changes          clients/     who is connected, locks of queues
@@ -35,70 +35,55 @@
 //! as the flush mode promises; nothing is handed out above the confirmed offset.
 //! Must not know: who listens on which port, other brokers, NameServers.
 
-pub mod action;
-mod actor;
-mod answering;
-pub mod answers;
-pub mod catalogue;
-mod catch_up;
-pub mod changes;
+pub mod admin;
 pub mod clients;
-pub mod consumption;
-pub mod controlled;
-pub mod copying;
-pub mod core;
-mod delivery;
+pub mod engine;
 pub mod error;
-pub mod escape;
-pub mod event;
-mod files;
-pub mod group;
-pub mod handle;
-mod keeping;
-mod lag;
-pub mod leadership;
-mod left_out;
-mod links;
+pub mod filter;
+pub mod ha;
 pub mod lite;
-pub mod machine;
-mod metadata;
-mod open;
+pub mod metadata;
+pub mod metrics;
+pub mod offsets;
 pub mod pop;
-mod property_limit;
-mod queue_ends;
-pub mod raft;
-mod readers;
-pub mod replicas;
+pub mod pull;
 pub mod requests;
-mod retry_topics;
-mod role;
-mod saving;
-pub mod scan;
-pub mod schedule;
-pub mod snapshot;
-pub mod stages;
-pub mod stats;
-mod survey;
+pub mod responses;
+pub mod retry;
+pub mod runtime;
+pub mod scheduled;
+pub mod send;
 #[cfg(test)]
 mod testing;
-mod timing;
-mod tombstone;
 pub mod transactions;
-pub mod turn;
-pub mod unique_ids;
-mod upstream;
 
-pub use actor::LocalLinks;
-pub use catch_up::{Copying, Original};
-pub use controlled::{ReplicaRole, ReplicaStatus};
-pub use escape::Escaped;
-pub use group::{Members, Presence};
-pub use handle::{Exit, Handle, Started};
-pub use links::link_options;
-pub use metadata::Fetched;
-pub use open::{Links, NameServers, StartError, copies_anew, open, owner, start};
-pub use raft::RaftStatus;
-pub use raft::entry::follower_id;
-pub use readers::{delayed_units, offsets_of_time};
-pub use snapshot::Snapshot;
-pub use upstream::Upstream;
+pub use ha::acting_master::escape::Escaped;
+pub use ha::controller_mode::{ReplicaRole, ReplicaStatus};
+pub use ha::dledger::RaftStatus;
+pub use ha::dledger::handler::follower_id;
+pub use ha::member_group::{Members, Presence};
+pub use ha::replication::catch_up::{Copying, Original};
+pub use ha::slave_sync::Fetched;
+pub use ha::upstream::Upstream;
+pub use metrics::snapshot::Snapshot;
+pub use runtime::actor::LocalLinks;
+pub use runtime::handle::{Exit, Handle, Started};
+pub use runtime::readers::{delayed_units, offsets_of_time};
+pub use runtime::replication_tasks::link_options;
+pub use runtime::startup::{Links, NameServers, StartError, copies_anew, open, owner, start};
+
+// Former paths of public modules, kept for existing users of the library. This crate uses the current paths only.
+#[doc(hidden)]
+pub use self::{
+    engine::{action, change_counter as changes, consumption, context as turn, core, event, machine, scan},
+    ha::{
+        self as leadership, acting_master::escape, controller_mode as controlled, dledger as raft,
+        member_group as group, replication::handler as replicas, replication::handler::slave as copying,
+    },
+    metadata as catalogue,
+    metrics::{snapshot, stages, stats},
+    responses as answers,
+    runtime::handle,
+    scheduled as schedule,
+    send::unique_ids,
+};

@@ -33,7 +33,7 @@ pub mod own {
     pub const WATCH_TABLES: i32 = 990_101;
     /// A copy whose log is about to begin late asks where the queues end (body/queue_ends.rs).
     pub const QUEUE_ENDS: i32 = 990_102;
-    /// A master that is back tells a slave to stop acting for it, and gets the messages that are in flight there (broker/role/stepping_back.rs).
+    /// A master that is back tells a slave to stop acting for it, and gets the messages that are in flight there (broker/ha/acting_master/handler/step_down.rs).
     pub const STEP_BACK: i32 = 990_103;
     /// One Controller speaks to another (controller/peer.rs).
     pub const CONTROLLER_PEER: i32 = 990_201;

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use mqcontainer::broker::action::{Action, ConfigFile, RequestId};
-use mqcontainer::broker::core::{Client, Core};
-use mqcontainer::broker::event::Event;
-use mqcontainer::broker::machine::{Before, Host, Input, Inputs, Machine, Writing};
+use mqcontainer::broker::engine::action::{Action, ConfigFile, RequestId};
+use mqcontainer::broker::engine::core::{Client, Core};
+use mqcontainer::broker::engine::event::Event;
+use mqcontainer::broker::engine::machine::{Before, Host, Input, Inputs, Machine, Writing};
 use mqcontainer::env::{Disk, SystemDisk};
 use mqcontainer::protocol::batch::{self, BatchMessage};
 use mqcontainer::protocol::command::Command;

@@ -160,7 +160,7 @@ fn names_in_sentences_exist() {
     assert_eq!(unknown_in("`fileReservedTime` and `fileReservdTime = 72`"), ["fileReservdTime"]);
 }
 
-/// `store/commit_log/flush.rs`, `tests/simulation/brokers/bugs.rs`, `broker/core`: the end of a path, or a folder.
+/// `store/commit_log/flush.rs`, `tests/simulation/brokers/bugs.rs`, `broker/engine`: the end of a path, or a folder.
 #[test]
 fn files_of_the_code_exist() {
     let files = files();
@@ -182,7 +182,7 @@ fn files_of_the_code_exist() {
     let missing: Vec<String> = pages().iter().flat_map(|page| missing_in(&page.text)).collect();
     assert_eq!(missing, [""; 0]);
     assert_eq!(
-        missing_in("`store/commit_log/flush.rs`, `broker/core`, `tests/nothing`, `nobody.rs`"),
+        missing_in("`store/commit_log/flush.rs`, `broker/engine`, `tests/nothing`, `nobody.rs`"),
         ["tests/nothing", "nobody.rs"]
     );
 }

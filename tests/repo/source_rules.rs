@@ -49,7 +49,9 @@ impl Source {
     /// Whole files of tests: folders and files named so, and `testing.rs`, which only tests declare.
     fn is_test(&self) -> bool {
         self.path.components().any(|part| {
-            part.as_os_str().to_str().is_some_and(|name| matches!(name, "tests" | "tests.rs" | "testing.rs"))
+            part.as_os_str()
+                .to_str()
+                .is_some_and(|name| matches!(name, "tests" | "tests.rs" | "testing" | "testing.rs"))
         })
     }
 }

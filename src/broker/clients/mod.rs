@@ -2,15 +2,18 @@
 //!
 //! Must not know: topics, offsets, delay levels, who leads, who waits for an answer.
 
-pub mod connected;
+pub mod handler;
+pub mod lock_quorum;
 pub mod locks;
-pub mod votes;
+pub mod registry;
+#[cfg(test)]
+mod tests;
 
-use connected::{Consumers, Producers};
+use lock_quorum::Votes;
 use locks::Locks;
-use votes::Votes;
+use registry::{Consumers, Producers};
 
-use super::action::RequestId;
+use super::engine::action::RequestId;
 
 /// Producers, consumers and their locks.
 #[derive(Debug, Default)]

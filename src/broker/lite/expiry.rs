@@ -5,10 +5,10 @@
 
 use std::sync::Arc;
 
-use super::{Lite, Parts, What, journal, settings};
-use crate::broker::action::Action;
-use crate::broker::event::Event;
-use crate::broker::scan::Scan;
+use super::{Lite, Parts, What, attributes, journal};
+use crate::broker::engine::action::Action;
+use crate::broker::engine::event::Event;
+use crate::broker::engine::scan::Scan;
 use crate::protocol::ids::{Millis, Moment, QueueOffset};
 use crate::store::{LITE_DELETIONS, LITE_QUEUE, LiteDeletion, Patience, ReadError, View};
 
@@ -77,8 +77,8 @@ impl Lite {
             return;
         }
         self.sweeps.next = now.steady.plus(options.sweep_millis);
-        let parents = parts.catalogue.topics.iter().filter(|(_, config)| settings::is_parent(config));
-        let lives = parents.map(|(name, config)| (name, settings::expiration_minutes(config).saturating_mul(60_000)));
+        let parents = parts.catalogue.topics.iter().filter(|(_, config)| attributes::is_parent(config));
+        let lives = parents.map(|(name, config)| (name, attributes::expiration_minutes(config).saturating_mul(60_000)));
         let mortal = lives.filter(|(_, life)| *life > 0);
         let parents: Vec<_> =
             mortal.map(|(name, life)| (Arc::clone(name), now.wall.plus(-life.max(options.life_millis_min)))).collect();

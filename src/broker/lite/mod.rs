@@ -17,39 +17,38 @@
 //! only what was acknowledged or is gone; whatever lets a queue give messages again leaves a hint; nothing is handed out
 //! while the offsets do not reflect every dispatched deletion.
 
-mod acks;
-mod admin;
-mod entry;
+mod ack;
+mod admin_queries;
+mod attributes;
 mod evictions;
 mod expiry;
-mod hints;
-mod info;
+pub(crate) mod handler;
+mod inflight;
 mod journal;
-mod leases;
-mod popping;
-mod seeking;
-mod settings;
-mod subscribing;
+mod offset_reset;
+mod pop;
+mod ready_queues;
+mod subscription_ctl;
 mod subscriptions;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 
-use super::action::{Action, OffsetSearch, RequestId};
-use super::catalogue::Catalogue;
-use super::consumption::leases::InFlight;
-use super::consumption::offsets::{ConsumerOffsets, TopicGroup};
-use super::event::Event;
-use super::stats::Stats;
-use super::turn::Turn;
+use super::engine::action::{Action, OffsetSearch, RequestId};
+use super::engine::context::Turn;
+use super::engine::event::Event;
+use super::metadata::Catalogue;
+use super::metrics::stats::Stats;
+use super::offsets::{ConsumerOffsets, TopicGroup};
+use super::pop::inflight::InFlight;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Moment, QueueId};
 use crate::store::LITE_QUEUE;
 
-pub(super) use admin::{clone_offsets, delete_group, delete_parent, is_bound, reset_offsets};
-pub(super) use entry::{arrived, closed, found, is_lite_or_journal, is_meant, journal_appended, request, upkeep};
-pub(super) use settings::route;
+pub(super) use attributes::route;
+pub(super) use handler::admin::{clone_offsets, delete_group, delete_parent, is_bound, reset_offsets};
+pub(super) use handler::{arrived, closed, found, is_lite_or_journal, is_meant, journal_appended, request, upkeep};
 
 /// What a broker knows of the consumers of lite topics.
 #[derive(Default)]
@@ -61,11 +60,11 @@ pub struct Lite {
     journal: journal::Journal,
     subscriptions: subscriptions::Subscriptions,
     /// Requests that wait for the journal to be replayed; admission bounds them.
-    deferred: Vec<subscribing::SubscriptionRequest>,
+    deferred: Vec<subscription_ctl::SubscriptionRequest>,
     evictions: evictions::Evictions,
-    leases: leases::Leases,
-    inherited: acks::InheritedHandles,
-    polls: popping::Polls,
+    leases: inflight::Leases,
+    inherited: ack::InheritedHandles,
+    polls: pop::Polls,
     /// Listings for wildcard groups that are running.
     listings: usize,
     /// Queues that were examined for polls in this term.
@@ -114,10 +113,10 @@ impl Found {
 
 #[derive(Debug)]
 enum What {
-    Popped(popping::Popped),
-    InheritedAck(acks::InheritedAck, Result<bool, String>),
-    Subscription(subscribing::SubscriptionRequest),
-    Reset(OffsetSearch, Result<seeking::Positions, String>),
+    Popped(pop::Popped),
+    InheritedAck(ack::InheritedAck, Result<bool, String>),
+    Subscription(subscription_ctl::SubscriptionRequest),
+    Reset(OffsetSearch, Result<offset_reset::Positions, String>),
     // These three begin with the term in which they were asked for.
     Expired(u64, Vec<expiry::Expired>),
     Replayed(u64, Result<journal::Replayed, String>),

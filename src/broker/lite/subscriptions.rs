@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::hints::Hints;
-use crate::broker::action::RequestId;
-use crate::broker::consumption::offsets::TopicGroup;
+use super::ready_queues::Hints;
+use crate::broker::engine::action::RequestId;
+use crate::broker::offsets::TopicGroup;
 use crate::protocol::ids::Now;
 use crate::protocol::lite;
 use crate::remoting::ConnectionId;

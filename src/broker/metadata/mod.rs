@@ -1,36 +1,47 @@
-//! What a slave copies of its master besides the log: topics, consumer groups, consumer offsets, positions of the delay levels
-//! (Java: `SlaveSynchronize`, 21, 201, 43, 45).
+//! The topics and groups of a broker, and what becomes of changes to them.
 //!
 //! ```text
-//! Upstream (registration, or a master beside it) --> plan (pure): what to ask now --> shell --call--> master
-//!                                                      ^---- what it answered -----------'
-//!                                                      '--> Fetched --mailbox of the actor--> adopt (pure, part of the core)
+//! topics.rs, groups.rs   the tables, each with its file     table.rs     what they have in common
+//! journal.rs             changes that a DLedger group has not committed yet
+//! uncommitted.rs         where in the log those changes are, and what no file has of them
+//! lookup.rs              as requests look for them, and are refused      creations.rs how long administrators wait for a change
+//! destination.rs         where a waiting message goes after its topic has changed
 //! ```
 //!
-//! A master of ours is watched (watch.rs): it holds a question until one of its tables is another one than the slave has, so the slave
-//! has it a moment later; and a SYNC_MASTER answers whoever creates a topic or group when its slaves have it on disk (answers/copies.rs).
-//!
-//! A Java master is polled: each table is asked for at once when the master is found or comes back, then every second, and a second later
-//! for each 64 KiB of its last answer, at most every minute (Java: always every minute). Topics and groups are asked for with a page of one entry, which carries the version of the table; all
-//! of it is fetched only when that version is another one than before. A master before 5.3 knows no pages and answers all at once.
-//! So what a Java master changed in its last second may be missing in a slave that is promoted: a topic or group of
-//! that second is there after the next sending or heartbeat, offsets of that second mean that messages come twice, none is lost.
-//! Of a master of ours that is true of offsets of its last tenth of a second.
-//!
-//! In a DLedger group a change of a topic or group is a record of the log (`broker/raft/tables.rs`); a member that has found its leader copies
-//! the tables once, for what is not in the log, and takes a copy only when it holds as much of the log as its own does.
-//!
-//! Invariants: a slave makes no topic and no group itself, so its tables are its master's of some moment; a
-//! table is adopted whole or not at all; an empty or failed answer changes nothing; a master whose table is older than
-//! the slave's deletes nothing. Offsets that only the slave has, because consumers committed them here while the
-//! master was away, stay. Must not know: how the log is copied.
+//! Must not know: clients, offsets, delay levels, who leads, who waits for an answer.
 
-mod adopt;
-mod plan;
-mod shell;
+pub mod attributes;
+pub mod broker_config_file;
+pub mod creation_latency;
+pub mod destination;
+pub mod groups;
+pub mod handler;
+pub mod lookup;
+pub mod persistence;
+pub mod table;
 #[cfg(test)]
 mod tests;
-mod watch;
+pub mod topics;
+pub mod uncommitted;
+pub mod undo_log;
 
-pub use plan::Fetched;
-pub(super) use shell::Follower;
+use creation_latency::Creations;
+use destination::NewTombstones;
+use groups::Groups;
+use topics::Topics;
+use uncommitted::Tables;
+
+/// Topics, groups and their changes.
+#[derive(Debug)]
+pub struct Catalogue {
+    /// `topics.json`.
+    pub topics: Topics,
+    /// `subscriptionGroup.json`.
+    pub groups: Groups,
+    /// Changes on their way through the log of a DLedger group.
+    pub tables: Tables,
+    /// Changes that administrators have asked for.
+    pub creations: Creations,
+    /// Deletions of topics on their way through the log.
+    pub tombstones: NewTombstones,
+}

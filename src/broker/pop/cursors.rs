@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use super::replay::OWN_QUEUE;
-use super::tenure::Tenure;
+use super::revive_log_reader::OWN_QUEUE;
+use super::service::Tenure;
 use super::{Context, Notice};
-use crate::broker::consumption::leases::{Checkpoint, Cursor, GroupQueue, Lease, Stamp, order_file};
-use crate::broker::consumption::offsets::TopicGroup;
-use crate::broker::turn::Turn;
+use crate::broker::engine::context::Turn;
+use crate::broker::offsets::TopicGroup;
+use crate::broker::pop::inflight::{Checkpoint, Cursor, GroupQueue, Lease, Stamp, order_info};
 use crate::protocol::ids::QueueOffset;
 use crate::protocol::topic_name;
 use crate::store::{Patience, Range, ReadError, View};
@@ -161,7 +161,7 @@ impl Tenure {
 
     /// What Java's file says of a queue counts when the log knows no better and the group still stands there.
     pub fn take_over_ordered(&mut self, content: &[u8], cx: &Context<'_>) {
-        let queues = order_file::read(content, cx.turn.time).unwrap_or_else(|error| {
+        let queues = order_info::read(content, cx.turn.time).unwrap_or_else(|error| {
             tracing::warn!(broker = %cx.turn.identity, %error, "consumerOrderInfo.json not read: ordered messages may come again early");
             Vec::new()
         });

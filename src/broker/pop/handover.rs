@@ -5,13 +5,13 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::replay::OWN_QUEUE;
-use super::tenure::Tenure;
+use super::revive_log_reader::OWN_QUEUE;
+use super::service::Tenure;
 use super::{Context, Pops};
-use crate::broker::consumption::leases::records::Record;
-use crate::broker::consumption::leases::{Checkpoint, GroupQueue, Stamp};
-use crate::broker::consumption::offsets::ConsumerOffsets;
-use crate::broker::turn::Turn;
+use crate::broker::engine::context::Turn;
+use crate::broker::offsets::ConsumerOffsets;
+use crate::broker::pop::inflight::records::Record;
+use crate::broker::pop::inflight::{Checkpoint, GroupQueue, Stamp};
 use crate::protocol::ids::{Millis, QueueOffset};
 use crate::protocol::record::{self, BodyCrc};
 

@@ -16,44 +16,46 @@
 //! its master writes nothing, and commits no offset past a message that it has given out and that is not acknowledged. What it would have
 //! written, its master does when it is back (handover.rs).
 
-mod acks;
-pub(super) mod admin_answers;
+mod ack;
+pub(super) mod admin_responses;
 mod cursors;
-mod entry;
-mod figures;
-mod granting;
+mod delivery;
+pub(crate) mod handler;
 mod handover;
-mod journal;
-mod order;
-mod planning;
-mod polls;
-mod reading;
-mod replay;
+pub mod inflight;
+mod long_poll;
+mod metrics;
+mod ordered_ack;
+mod read_plan;
+mod reader;
+pub mod request_modes;
 mod requests;
-mod revival;
-mod tenure;
+mod revive;
+mod revive_log_reader;
+mod revive_log_writer;
+mod service;
 #[cfg(test)]
 mod tests;
-mod timed;
+mod timer_records;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use super::action::{Action, RequestId};
-use super::catalogue::Catalogue;
-use super::consumption::Consumption;
-use super::consumption::leases::{CheckpointId, GroupQueue, Lease, Leases, order_file};
-use super::consumption::offsets::TopicGroup;
-use super::core::Client;
-use super::stats::Stats;
-use super::turn::Turn;
+use super::engine::action::{Action, RequestId};
+use super::engine::consumption::Consumption;
+use super::engine::context::Turn;
+use super::engine::core::Client;
+use super::metadata::Catalogue;
+use super::metrics::stats::Stats;
+use super::offsets::TopicGroup;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Millis, Moment, PhysicalOffset, QueueId, QueueOffset};
 use crate::remoting::ConnectionId;
+use inflight::{CheckpointId, GroupQueue, Lease, Leases, order_info};
 
-pub(super) use entry::{appended, needed_from, request, scanned, upkeep};
-pub use figures::PopFigures;
-use tenure::Tenure;
+pub(super) use handler::{appended, needed_from, request, scanned, upkeep};
+pub use metrics::PopFigures;
+use service::Tenure;
 
 /// POP at one broker.
 #[derive(Debug, Default)]
@@ -69,7 +71,7 @@ pub struct Pops {
     /// What operators have done since the last upkeep of a tenure.
     notices: Vec<Notice>,
     /// The responses to those operations, until the log has their effects.
-    admin_answers: admin_answers::AdminAnswers,
+    admin_answers: admin_responses::AdminAnswers,
     /// `consumerOrderInfo.json`, until a tenure has taken it over.
     order_file: Option<Vec<u8>>,
     /// What slaves have handed over, by their addresses, for as long.
@@ -86,7 +88,7 @@ impl Pops {
     /// What that file is to hold when the broker stops; none where nobody has popped.
     #[must_use]
     pub fn order_file(&self, now: Millis) -> Option<Vec<u8>> {
-        self.leases().filter(|leases| !leases.cursors().is_empty()).map(|leases| order_file::write(leases, now))
+        self.leases().filter(|leases| !leases.cursors().is_empty()).map(|leases| order_info::write(leases, now))
     }
 
     /// The messages in flight, where consumers are served.
@@ -184,11 +186,11 @@ impl Scanned {
 
 #[derive(Debug)]
 enum Found {
-    Records(replay::Page),
-    Messages(reading::Harvest),
+    Records(revive_log_reader::Page),
+    Messages(reader::Harvest),
     /// Nothing was read for this group, because these peers have no room.
     Congested(TopicGroup, Vec<ConnectionId>),
-    Originals(Result<Vec<revival::Original>, String>),
+    Originals(Result<Vec<revive::Original>, String>),
 }
 
 /// What an append was for.

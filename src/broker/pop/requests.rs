@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use super::Context;
-use super::polls::{Kind, Poll};
-use super::replay::OWN_QUEUE;
-use super::tenure::Tenure;
-use crate::broker::action::{Action, RequestId};
-use crate::broker::answers::ok;
-use crate::broker::consumption::offsets::TopicGroup;
-use crate::broker::core::Client;
+use super::long_poll::{Kind, Poll};
+use super::revive_log_reader::OWN_QUEUE;
+use super::service::Tenure;
+use crate::broker::engine::action::{Action, RequestId};
+use crate::broker::engine::context::Turn;
+use crate::broker::engine::core::Client;
 use crate::broker::error::Error;
-use crate::broker::turn::Turn;
+use crate::broker::offsets::TopicGroup;
+use crate::broker::responses::ok;
 use crate::protocol::body::group::SubscriptionGroupConfig;
 use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::codes::{request, response};

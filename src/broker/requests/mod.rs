@@ -7,65 +7,36 @@
 //! ```
 
 mod admin;
-pub mod assignment;
-mod batch;
-mod broker_admin;
-mod cleaning;
-pub mod client;
-pub mod consume_queue_admin;
-pub(super) mod early;
-pub(super) mod forward;
-mod group_admin;
-mod ha;
-pub mod lock;
-pub(super) mod lookup;
-pub mod offset;
-pub mod plain;
-pub mod pull;
-pub mod query;
-pub mod recall;
-mod receipt;
-pub mod reply;
-mod resent;
-mod runtime_info;
-pub mod send;
-pub mod send_back;
-mod slave;
-pub mod stats_admin;
-pub(super) mod tables;
-#[cfg(test)]
-mod tests;
-mod timer;
-mod topic_admin;
-pub mod topic_attributes;
-pub(super) mod transaction;
+pub(super) mod body;
+mod slave_checks;
+pub(crate) mod unsupported;
 
-use crate::broker::raft::entry::check_member;
-use crate::broker::requests::early::{ask_later, is_early};
-use crate::broker::requests::slave::check_slave;
+use crate::broker::ha::dledger::handler::check_member;
+use crate::broker::ha::dledger::handler::deferred_offset_queries::{ask_later, is_early};
+use crate::broker::requests::slave_checks::check_slave;
 use crate::protocol::body::group::SubscriptionGroupConfig;
 use crate::protocol::codes::{own, request, version};
 use crate::protocol::command::Command;
 use crate::protocol::ids::Millis;
 use crate::protocol::requests::{Needs, Port};
 
-pub use super::answers::{ok, ok_json};
+pub use super::responses::{ok, ok_json};
 
-use super::action::{Action, RequestId};
-use super::answers::{Answer, Answers};
-use super::catalogue::Catalogue;
-use super::catalogue::creations::Creation;
-use super::core::{Client, Core};
+use super::admin::handler::query_message::Query;
+use super::engine::action::{Action, RequestId};
+use super::engine::context::Turn;
+use super::engine::core::{Client, Core};
 use super::error::Error;
-use super::leadership::Leadership;
-use super::turn::Turn;
-use query::Query;
+use super::ha::Leadership;
+use super::metadata::Catalogue;
+use super::metadata::creation_latency::Creation;
+use super::responses::{Answer, Answers};
 
 /// From this version on a client says itself how often a message is tried (Java: `V3_4_9`).
 const CLIENT_SAYS_RECONSUME_TIMES: i32 = version::V3_4_9;
 
 /// What becomes of a request at once.
-pub(super) enum Outcome {
+pub(crate) enum Outcome {
     /// This is the answer, as soon as what it promises is safe.
     Answer(Answer),
     /// Whoever looks that up in the store answers.
@@ -140,7 +111,14 @@ impl Core {
                 return super::lite::request(self, to, from.connection, command, actions);
             }
             request::END_TRANSACTION | request::RESUME_CHECK_HALF_MESSAGE => {
-                return transaction::handle(&mut self.transactions, &self.catalogue, &self.turn, to, command, actions);
+                return super::transactions::handler::handle(
+                    &mut self.transactions,
+                    &self.catalogue,
+                    &self.turn,
+                    to,
+                    command,
+                    actions,
+                );
             }
             request::PULL_MESSAGE | request::LITE_PULL_MESSAGE => {
                 return later(self.pull(now, to, from, command, actions));
@@ -149,42 +127,63 @@ impl Core {
                 return later(super::pop::request(self, to, from, command, actions));
             }
             request::RECALL_MESSAGE => {
-                actions.push(recall::recall(&self.catalogue, &self.turn, to, from, command)?);
+                actions.push(super::scheduled::timer::handler::recall::recall(
+                    &self.catalogue,
+                    &self.turn,
+                    to,
+                    from,
+                    command,
+                )?);
                 return Ok(Outcome::Later);
             }
             own::WATCH_TABLES => return later(self.watch_tables(to, command, actions)),
             request::CONSUMER_SEND_MSG_BACK => return later(self.send_back(to, command, actions)),
             request::LOCK_BATCH_MQ => {
                 let Core { turn, clients, leadership, .. } = self;
-                return later(lock::lock_queues(clients, leadership, turn, to, command, actions));
+                return later(super::clients::handler::lock::lock_queues(
+                    clients, leadership, turn, to, command, actions,
+                ));
             }
             request::QUERY_MESSAGE
             | request::VIEW_MESSAGE_BY_ID
             | request::SEARCH_OFFSET_BY_TIMESTAMP
-            | request::GET_EARLIEST_MSG_STORETIME => return Ok(query::query(&self.turn, command)?.into()),
+            | request::GET_EARLIEST_MSG_STORETIME => {
+                return Ok(super::admin::handler::query_message::query(&self.turn, command)?.into());
+            }
             request::QUERY_CONSUMER_OFFSET => {
-                offset::query_consumer_offset(&self.catalogue, &self.consumption, &self.turn, command)
+                super::offsets::handler::query_consumer_offset(&self.catalogue, &self.consumption, &self.turn, command)
             }
             request::UPDATE_CONSUMER_OFFSET => {
                 let Core { turn, catalogue, consumption, .. } = self;
-                offset::update_consumer_offset(catalogue, consumption, turn, command)
+                super::offsets::handler::update_consumer_offset(catalogue, consumption, turn, command)
             }
-            request::GET_MAX_OFFSET => offset::max_offset(&self.turn, command),
-            request::GET_MIN_OFFSET => offset::min_offset(&self.turn, command),
+            request::GET_MAX_OFFSET => super::offsets::handler::max_offset(&self.turn, command),
+            request::GET_MIN_OFFSET => super::offsets::handler::min_offset(&self.turn, command),
             own::QUEUE_ENDS => Ok(ok_json(&self.turn.view.queue_ends())),
             own::STEP_BACK => self.step_back(actions),
             request::HEART_BEAT => {
                 let Core { turn, catalogue, clients, .. } = self;
-                client::heartbeat(catalogue, clients, turn, from, command, actions)
+                super::clients::handler::heartbeat(catalogue, clients, turn, from, command, actions)
             }
-            request::UNREGISTER_CLIENT => {
-                client::unregister_client(&self.catalogue, &mut self.clients, &self.turn, from, command, actions)
+            request::UNREGISTER_CLIENT => super::clients::handler::unregister_client(
+                &self.catalogue,
+                &mut self.clients,
+                &self.turn,
+                from,
+                command,
+                actions,
+            ),
+            request::CHECK_CLIENT_CONFIG => {
+                super::clients::handler::check_client_config(&mut self.consumption, &self.turn, command)
             }
-            request::CHECK_CLIENT_CONFIG => client::check_client_config(&mut self.consumption, &self.turn, command),
-            request::GET_CONSUMER_LIST_BY_GROUP => client::consumer_list(&self.clients, command),
-            request::UNLOCK_BATCH_MQ => {
-                lock::unlock_queues(&mut self.clients, &self.leadership, &self.turn, command, actions)
-            }
+            request::GET_CONSUMER_LIST_BY_GROUP => super::clients::handler::consumer_list(&self.clients, command),
+            request::UNLOCK_BATCH_MQ => super::clients::handler::lock::unlock_queues(
+                &mut self.clients,
+                &self.leadership,
+                &self.turn,
+                command,
+                actions,
+            ),
             _ => return self.dispatch_admin(now, to, from, command, actions),
         };
         Ok(answer?.into())
@@ -207,7 +206,7 @@ fn creation(catalogue: &Catalogue, command: &Command) -> Option<Creation> {
 }
 
 /// Refuses what needs more than this broker is now.
-fn check_needs(
+pub(super) fn check_needs(
     catalogue: &Catalogue,
     leadership: &Leadership,
     answers: &Answers,
@@ -221,12 +220,12 @@ fn check_needs(
 }
 
 /// The handler has seen to the answer.
-fn later(done: Result<(), Error>) -> Result<Outcome, Error> {
+pub(super) fn later(done: Result<(), Error>) -> Result<Outcome, Error> {
     done.map(|()| Outcome::Later)
 }
 
 /// How often a message may be tried: as the client says, else as the group is configured.
-fn reconsume_times_max(command: &Command, asked: Option<i32>, group: &SubscriptionGroupConfig) -> i32 {
+pub(super) fn reconsume_times_max(command: &Command, asked: Option<i32>, group: &SubscriptionGroupConfig) -> i32 {
     match asked {
         Some(times) if command.version >= CLIENT_SAYS_RECONSUME_TIMES => times,
         _ => group.retry_max_times,

@@ -1,8 +1,8 @@
 //! Where the next one who leads begins to read: consumer offsets of Java's group, saved and copied like all others.
 
-use super::forms::QUEUE;
+use super::records::QUEUE;
 use super::{Duty, Transactions};
-use crate::broker::turn::Turn;
+use crate::broker::engine::context::Turn;
 use crate::protocol::ids::{Moment, PhysicalOffset, QueueOffset};
 use crate::protocol::topic_name;
 

@@ -17,34 +17,37 @@
 //! before its operation, in one append; a committed message counts as the operation; the offsets pass nothing whose end could still be lost.
 //! Must not know: topics, clients, who decides the role.
 
+mod checker;
 mod checkpoint;
-mod counts;
-mod ending;
-mod forms;
-mod reads;
-mod recent;
+mod end_transaction;
+pub(crate) mod handler;
+mod metrics;
+mod reader;
+mod recently_ended;
+mod records;
 mod replay;
-mod rounds;
 mod table;
+#[cfg(test)]
+pub(crate) mod tests;
 
 use std::sync::Arc;
 
-use crate::broker::action::{Action, AfterAppend, RequestId};
+use crate::broker::engine::action::{Action, AfterAppend, RequestId};
+use crate::broker::engine::context::Turn;
 use crate::broker::error::Error;
-use crate::broker::turn::Turn;
 use crate::protocol::ids::{Millis, Moment, PhysicalOffset, QueueId};
 use crate::protocol::properties::key;
 use crate::store::{Append, Appended, NewMessage};
 
+use checker::Rounds;
 use checkpoint::Checkpoints;
 pub use checkpoint::{GROUP, Positions};
-pub use counts::{Counts, FINISH_MILLIS_BOUNDS};
-pub use ending::{Decision, End, Request};
-use forms::{Fingerprint, Forms, Pending};
-pub use reads::Found;
-use recent::{Ended, RecentEnds};
+pub use end_transaction::{Decision, End, Request};
+pub use metrics::{Counts, FINISH_MILLIS_BOUNDS};
+pub use reader::Found;
+use recently_ended::{Ended, RecentEnds};
+use records::{Fingerprint, Forms, Pending};
 use replay::Replay;
-use rounds::Rounds;
 use table::{Half, Table};
 
 /// Transactions that may be open; more are refused.
@@ -196,7 +199,7 @@ impl Transactions {
         let operation = match written.step {
             // The transaction may have been given up, now or earlier. Only the rollback keeps a late commit or a resume from reviving it.
             Step::Rollback { ended: Ended { half, fingerprint: Some(fingerprint), .. }, .. } => {
-                Some(forms::as_rollback(self.forms.operation(turn, &[open.unwrap_or(half)]), fingerprint))
+                Some(records::as_rollback(self.forms.operation(turn, &[open.unwrap_or(half)]), fingerprint))
             }
             _ => open.map(|offset| self.forms.operation(turn, &[offset])),
         };
@@ -227,7 +230,7 @@ impl Transactions {
             (Step::Rollback { topic, .. }, _) => self.table.counts.of(&topic).rollbacks += 1,
             (Step::GiveUp(_), Some(half)) => self.table.counts.of(&half.topic).given_up += 1,
             (Step::Copy { copy, fingerprint, asks }, ends) => {
-                let topic = ends.map_or_else(|| forms::property(&copy, key::REAL_TOPIC).into(), |half| half.topic);
+                let topic = ends.map_or_else(|| records::property(&copy, key::REAL_TOPIC).into(), |half| half.topic);
                 let half = self.new_half(topic, appended, turn.time.steady);
                 self.table.insert(Half { fingerprint: Some(fingerprint), is_copy: true, ..half });
                 if asks {
@@ -276,11 +279,11 @@ impl Transactions {
     ) -> Option<Request> {
         let is_current = found.generation == self.generation;
         match found.what {
-            reads::What::Named(request, _) if !is_current || !self.is_complete() => self.park(*request, actions),
-            reads::What::Named(request, half) => return self.named_read(turn, *request, half, destination, actions),
+            reader::What::Named(request, _) if !is_current || !self.is_complete() => self.park(*request, actions),
+            reader::What::Named(request, half) => return self.named_read(turn, *request, half, destination, actions),
             _ if !is_current => {}
-            reads::What::Log(piece) => self.replayed(turn, piece, actions),
-            reads::What::Due(halves) => self.due_read(turn, halves, destination, actions),
+            reader::What::Log(piece) => self.replayed(turn, piece, actions),
+            reader::What::Due(halves) => self.due_read(turn, halves, destination, actions),
         }
         None
     }

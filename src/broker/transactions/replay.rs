@@ -4,12 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::forms::{self, Fingerprint, Given, QUEUE};
-use super::reads::Wanted;
+use super::reader::Wanted;
+use super::records;
+use super::records::{Fingerprint, Given, QUEUE};
 use super::table::Half;
 use super::{Duty, Positions, Step, Transactions, Written};
-use crate::broker::action::Action;
-use crate::broker::turn::Turn;
+use crate::broker::engine::action::Action;
+use crate::broker::engine::context::Turn;
 use crate::protocol::ids::{Millis, Moment, PhysicalOffset, QueueOffset};
 use crate::protocol::properties::key;
 use crate::protocol::record::RecordView;
@@ -216,7 +217,7 @@ fn add_facts(record: &RecordView<'_>, facts: &mut Vec<Fact>) {
             stored: record.store_timestamp,
             immunity: Given::of(record.properties).immunity_millis(),
             fingerprint: Fingerprint::of(record, real_topic()),
-            is_copy: forms::is_copy(record),
+            is_copy: records::is_copy(record),
             first: record
                 .property(key::TRANSACTION_PREPARED_QUEUE_OFFSET)
                 .and_then(|first| first.parse().ok())
@@ -224,7 +225,7 @@ fn add_facts(record: &RecordView<'_>, facts: &mut Vec<Fact>) {
         })),
         // A damaged digit would end another transaction.
         (_, TRANSACTION_OP_HALF) if crate::protocol::record::body_crc(record.body) == record.body_crc => {
-            facts.extend(forms::named_by(record.body).map(Fact::Operation));
+            facts.extend(records::named_by(record.body).map(Fact::Operation));
         }
         (_, TRANSACTION_CHECK_MAX_TIME) => facts.push(Fact::GivenUp(Fingerprint::of(record, real_topic()))),
         (sys_flag::TRANSACTION_COMMIT, topic) => {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::broker::Snapshot;
-use crate::broker::snapshot::{
+use crate::broker::metrics::snapshot::{
     CREATION_MILLIS_BOUNDS, Creation, GroupCounts, GroupLag, OTHERS, PAIRS_SHOWN_MAX, SIZE_BOUNDS, TopicCounts,
 };
 use crate::broker::transactions::FINISH_MILLIS_BOUNDS;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::broker::stages::{BATCH_BOUNDS, MICROS_BOUNDS, Stages};
+use crate::broker::metrics::stages::{BATCH_BOUNDS, MICROS_BOUNDS, Stages};
 use crate::broker::{RaftStatus, ReplicaRole, ReplicaStatus, Snapshot};
 use crate::config::Config;
 use crate::dispatch::{Admission, Dispatch, LATENCY_BOUNDS_MICROS, Lane};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::broker::action::Announcement;
+use crate::broker::engine::action::Announcement;
 use crate::broker::{Members, Started};
 use crate::config;
 use crate::protocol::body::register::RegisterBrokerBody;

@@ -5,10 +5,10 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mqcontainer::broker::action::RequestId;
-use mqcontainer::broker::core::Client;
-use mqcontainer::broker::event::Event;
-use mqcontainer::broker::machine::{Input, Inputs, Machine};
+use mqcontainer::broker::engine::action::RequestId;
+use mqcontainer::broker::engine::core::Client;
+use mqcontainer::broker::engine::event::Event;
+use mqcontainer::broker::engine::machine::{Input, Inputs, Machine};
 use mqcontainer::broker::{Copying, Members, Upstream};
 use mqcontainer::config::{Broker, Config, Outside};
 use mqcontainer::env::Disk;

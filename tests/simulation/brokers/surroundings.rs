@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mqcontainer::broker::Upstream;
-use mqcontainer::broker::action::{Action, AfterCall, AfterEscape, ConfigFile, OffsetSearch, RequestId};
-use mqcontainer::broker::core::Core;
-use mqcontainer::broker::event::Event;
-use mqcontainer::broker::machine::{Before, Host, Writing};
-use mqcontainer::broker::scan::Scan;
+use mqcontainer::broker::engine::action::{Action, AfterCall, AfterEscape, ConfigFile, OffsetSearch, RequestId};
+use mqcontainer::broker::engine::core::Core;
+use mqcontainer::broker::engine::event::Event;
+use mqcontainer::broker::engine::machine::{Before, Host, Writing};
+use mqcontainer::broker::engine::scan::Scan;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::{PhysicalOffset, QueueOffset};
 use mqcontainer::store::{Job, Patience, ReadError, View};

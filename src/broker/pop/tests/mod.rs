@@ -1,17 +1,17 @@
 //! A consumer of group `g` on the topic `t` of two queues, against a broker's machine.
 
 mod admin;
+mod long_poll;
 mod ordered;
-mod polling;
 mod recovery;
 mod retry_names;
 mod roles;
-mod timed;
+mod timer_records;
 mod unordered;
 
-use crate::broker::action::RequestId;
-use crate::broker::catalogue::table::Table as _;
-use crate::broker::core::{Core, Loaded};
+use crate::broker::engine::action::RequestId;
+use crate::broker::engine::core::{Core, Loaded};
+use crate::broker::metadata::table::Table as _;
 use crate::broker::testing::{Bench, command};
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;

@@ -1,6 +1,6 @@
 use super::*;
-use crate::broker::action::Action;
-use crate::broker::pop::journal::REPLAYED_RECORDS;
+use crate::broker::engine::action::Action;
+use crate::broker::pop::revive_log_writer::REPLAYED_RECORDS;
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::topic_name::REVIVE_GROUP;
 use crate::store::Patience;

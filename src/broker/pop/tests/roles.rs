@@ -1,9 +1,9 @@
 use super::*;
-use crate::broker::consumption::leases::GroupQueue;
-use crate::broker::consumption::offsets::TopicGroup;
-use crate::broker::event::Event;
-use crate::broker::group::Members;
+use crate::broker::engine::event::Event;
+use crate::broker::ha::member_group::Members;
+use crate::broker::offsets::TopicGroup;
 use crate::broker::pop::Context;
+use crate::broker::pop::inflight::GroupQueue;
 use crate::config::Role;
 use crate::protocol::codes::own;
 use crate::protocol::ids::{BrokerId, QueueOffset};

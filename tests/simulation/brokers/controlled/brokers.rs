@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqcontainer::broker::action::{Action, AfterCall, ConfigFile, RequestId};
-use mqcontainer::broker::controlled::Replica;
-use mqcontainer::broker::core::{Client, Core};
-use mqcontainer::broker::event::Event;
-use mqcontainer::broker::machine::{Before, Host, Input, Inputs, Machine, Writing};
+use mqcontainer::broker::engine::action::{Action, AfterCall, ConfigFile, RequestId};
+use mqcontainer::broker::engine::core::{Client, Core};
+use mqcontainer::broker::engine::event::Event;
+use mqcontainer::broker::engine::machine::{Before, Host, Input, Inputs, Machine, Writing};
+use mqcontainer::broker::ha::controller_mode::Replica;
 use mqcontainer::config;
 use mqcontainer::env::Disk;
 use mqcontainer::protocol::codes::request::CHECK_TRANSACTION_STATE;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use mqcontainer::broker::engine::machine::Input;
 use mqcontainer::broker::link_options;
-use mqcontainer::broker::machine::Input;
 use mqcontainer::config;
 use mqcontainer::protocol::codes::own;
 use mqcontainer::protocol::command::Command;

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use mqcontainer::broker::Fetched;
-use mqcontainer::broker::consumption::offsets::{ConsumerOffsets, TopicGroup};
-use mqcontainer::broker::event::Event;
-use mqcontainer::broker::machine::Input;
+use mqcontainer::broker::engine::event::Event;
+use mqcontainer::broker::engine::machine::Input;
+use mqcontainer::broker::offsets::{ConsumerOffsets, TopicGroup};
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::{Millis, QueueOffset};

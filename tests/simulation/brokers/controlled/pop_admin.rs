@@ -6,9 +6,9 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use mqcontainer::broker::Fetched;
-use mqcontainer::broker::consumption::offsets::ConsumerOffsets;
-use mqcontainer::broker::event::Event;
-use mqcontainer::broker::machine::Input;
+use mqcontainer::broker::engine::event::Event;
+use mqcontainer::broker::engine::machine::Input;
+use mqcontainer::broker::offsets::ConsumerOffsets;
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::json;

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 
 use mqcontainer::broker::Fetched;
-use mqcontainer::broker::action::{AfterCall, RequestId};
-use mqcontainer::broker::consumption::pending_pulls::Pull;
-use mqcontainer::broker::core::Client;
-use mqcontainer::broker::event::{Event, Pulled};
-use mqcontainer::broker::machine::Input;
+use mqcontainer::broker::engine::action::{AfterCall, RequestId};
+use mqcontainer::broker::engine::core::Client;
+use mqcontainer::broker::engine::event::{Event, Pulled};
+use mqcontainer::broker::engine::machine::Input;
+use mqcontainer::broker::pull::long_poll::Pull;
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::headers::pull::{PullRequest, PullResponse};
@@ -403,7 +403,7 @@ impl World {
             return Ok(());
         }
         let (next, messages, bytes) = (batch.read.next, batch.lengths.len(), batch.read.bytes);
-        let answer = mqcontainer::broker::requests::pull::answer(&pull, &batch.read, batch.records);
+        let answer = mqcontainer::broker::pull::handler::answer(&pull, &batch.read, batch.records);
         let (number, id) = (living.number, pull.to);
         let pulled = Pulled { topic: pull.topic, group: pull.group, queue: pull.queue, next, messages, bytes };
         self.hand(member, Input::Event(Event::Pulled(pulled)));

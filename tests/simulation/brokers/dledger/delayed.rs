@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use mqcontainer::broker::delayed_units;
-use mqcontainer::broker::event::Event;
-use mqcontainer::broker::machine::Input;
+use mqcontainer::broker::engine::event::Event;
+use mqcontainer::broker::engine::machine::Input;
 use mqcontainer::protocol::codes::response;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};

@@ -1,8 +1,8 @@
 //! Turns of members: what they hear waits for one, and what one leaves goes its ways.
 
-use mqcontainer::broker::action::RequestId;
-use mqcontainer::broker::event::Event;
-use mqcontainer::broker::machine::Input;
+use mqcontainer::broker::engine::action::RequestId;
+use mqcontainer::broker::engine::event::Event;
+use mqcontainer::broker::engine::machine::Input;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::raft::Doubt;
 

@@ -1,7 +1,7 @@
 //! What goes wrong, and how everything heals.
 
-use mqcontainer::broker::event::Event;
-use mqcontainer::broker::machine::Input;
+use mqcontainer::broker::engine::event::Event;
+use mqcontainer::broker::engine::machine::Input;
 use mqcontainer::protocol::raft::MemberId;
 use mqcontainer::raft;
 

@@ -1,7 +1,7 @@
 //! What the tasks of links do, on simulated connections: in order and without loss while they stand.
 
 use bytes::Bytes;
-use mqcontainer::broker::machine::Input;
+use mqcontainer::broker::engine::machine::Input;
 use mqcontainer::protocol::ha::{Dialect, Head, Hello, LeaderInfo, Report, Welcome};
 use mqcontainer::protocol::ids::{BrokerId, Moment};
 use mqcontainer::replication::Incoming;

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use mqcontainer::broker::Copying;
-use mqcontainer::broker::core::Core;
-use mqcontainer::broker::machine::{Inputs, Machine};
-use mqcontainer::broker::raft::Member;
+use mqcontainer::broker::engine::core::Core;
+use mqcontainer::broker::engine::machine::{Inputs, Machine};
+use mqcontainer::broker::ha::dledger::Member;
 use mqcontainer::config::{Broker, Config, Outside};
 use mqcontainer::env::Disk;
 use mqcontainer::protocol::ha::LeaderInfo;

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use mqcontainer::broker::action::{Action, AfterCall, RequestId};
-use mqcontainer::broker::event::Event;
-use mqcontainer::broker::machine::{Host as _, Input, Writing};
+use mqcontainer::broker::engine::action::{Action, AfterCall, RequestId};
+use mqcontainer::broker::engine::event::Event;
+use mqcontainer::broker::engine::machine::{Host as _, Input, Writing};
 use mqcontainer::protocol::body::queue_ends::QueueEnds;
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;

@@ -49,10 +49,10 @@ mod watch;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use mqcontainer::broker::consumption::pending_pulls::Pull;
-use mqcontainer::broker::event::Event;
-use mqcontainer::broker::machine::Input;
-use mqcontainer::broker::scan::Scan;
+use mqcontainer::broker::engine::event::Event;
+use mqcontainer::broker::engine::machine::Input;
+use mqcontainer::broker::engine::scan::Scan;
+use mqcontainer::broker::pull::long_poll::Pull;
 use mqcontainer::config::Broker;
 use mqcontainer::env::Disk as _;
 use mqcontainer::protocol::command::Command;

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use mqcontainer::broker::Fetched;
-use mqcontainer::broker::event::Event;
-use mqcontainer::broker::machine::Input;
+use mqcontainer::broker::engine::event::Event;
+use mqcontainer::broker::engine::machine::Input;
 use mqcontainer::protocol::body::group::SubscriptionGroupConfig;
 use mqcontainer::protocol::body::topic::{TopicConfig, TopicConfigTable};
 use mqcontainer::protocol::codes::{request, response};

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mqcontainer::broker::machine::Input;
+use mqcontainer::broker::engine::machine::Input;
 use mqcontainer::protocol::body::timer::TimerCheckpoint;
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;

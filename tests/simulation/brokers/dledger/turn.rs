@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqcontainer::broker::action::{Action, AfterCall, ConfigFile, RequestId};
-use mqcontainer::broker::consumption::pending_pulls::Pull;
-use mqcontainer::broker::core::Core;
-use mqcontainer::broker::event::Event;
-use mqcontainer::broker::machine::{Before, Host, Input, Writing};
-use mqcontainer::broker::scan::Scan;
+use mqcontainer::broker::engine::action::{Action, AfterCall, ConfigFile, RequestId};
+use mqcontainer::broker::engine::core::Core;
+use mqcontainer::broker::engine::event::Event;
+use mqcontainer::broker::engine::machine::{Before, Host, Input, Writing};
+use mqcontainer::broker::engine::scan::Scan;
+use mqcontainer::broker::pull::long_poll::Pull;
 use mqcontainer::config::Broker;
 use mqcontainer::env::Disk;
 use mqcontainer::protocol::codes::request::CHECK_TRANSACTION_STATE;

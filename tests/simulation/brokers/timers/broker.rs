@@ -4,11 +4,11 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mqcontainer::broker::action::RequestId;
-use mqcontainer::broker::core::Client;
 use mqcontainer::broker::delayed_units;
-use mqcontainer::broker::event::Event;
-use mqcontainer::broker::machine::{Input, Inputs, Machine};
+use mqcontainer::broker::engine::action::RequestId;
+use mqcontainer::broker::engine::core::Client;
+use mqcontainer::broker::engine::event::Event;
+use mqcontainer::broker::engine::machine::{Input, Inputs, Machine};
 use mqcontainer::config::{self, Config, Outside};
 use mqcontainer::env::Disk;
 use mqcontainer::protocol::codes::request;

@@ -1,7 +1,7 @@
 //! Delayed messages: when each is due, when it comes, and the other masters that take those of an acting slave.
 
-use mqcontainer::broker::action::AfterEscape;
 use mqcontainer::broker::delayed_units;
+use mqcontainer::broker::engine::action::AfterEscape;
 use mqcontainer::protocol::ids::QueueOffset;
 use mqcontainer::protocol::record::{BodyCrc, RecordView};
 

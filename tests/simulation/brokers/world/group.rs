@@ -1,6 +1,6 @@
 //! What a group needs to join: a NameServer that says who is there, questions between members, and a look at who begins to lead.
 
-use mqcontainer::broker::action::AfterCall;
+use mqcontainer::broker::engine::action::AfterCall;
 use mqcontainer::broker::{Fetched, Members, Original};
 use mqcontainer::protocol::body::stats::HaRuntimeInfo;
 use mqcontainer::protocol::codes::{request, response};

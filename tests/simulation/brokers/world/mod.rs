@@ -22,10 +22,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mqcontainer::broker::Presence;
-use mqcontainer::broker::action::AfterEscape;
-use mqcontainer::broker::event::Event;
-use mqcontainer::broker::machine::Input;
-use mqcontainer::broker::scan::Scan;
+use mqcontainer::broker::engine::action::AfterEscape;
+use mqcontainer::broker::engine::event::Event;
+use mqcontainer::broker::engine::machine::Input;
+use mqcontainer::broker::engine::scan::Scan;
 use mqcontainer::config::FlushDiskType;
 use mqcontainer::env::{Disk, OpenMode};
 use mqcontainer::protocol::command::Command;

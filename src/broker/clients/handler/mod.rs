@@ -1,0 +1,150 @@
+//! Clients that come, stay and go: 34, 35, 38, 46, and 40 which tells consumers that their group changed.
+//!
+//! Java: `ClientManageProcessor`, `ConsumerManageProcessor`, `DefaultConsumerIdsChangeListener`.
+
+pub(crate) mod broker_to_client;
+pub mod lock;
+
+use std::sync::Arc;
+
+use crate::broker::clients::Clients;
+use crate::broker::clients::registry::{Changed, GroupBeat, Member};
+use crate::broker::engine::action::Action;
+use crate::broker::engine::consumption::Consumption;
+use crate::broker::engine::context::Turn;
+use crate::broker::engine::core::Client;
+use crate::broker::error::Error;
+use crate::broker::metadata::Catalogue;
+use crate::protocol::body::heartbeat::{CheckClientRequest, ConsumerData, ConsumerIdList, HeartbeatData};
+use crate::protocol::codes::request;
+use crate::protocol::command::{Command, FLAG_ONEWAY};
+use crate::protocol::headers::client::{ConsumerGroupRequest, HeartbeatResponse, UnregisterClientRequest};
+use crate::protocol::sys_flag;
+use crate::protocol::topic_name;
+
+use crate::broker::requests::body::body;
+use crate::broker::requests::{ok, ok_json};
+
+/// HEART_BEAT, versions 1 and 2.
+pub(crate) fn heartbeat(
+    catalogue: &mut Catalogue,
+    clients: &mut Clients,
+    turn: &Turn,
+    client: &Client,
+    command: &Command,
+    actions: &mut Vec<Action>,
+) -> Result<Command, Error> {
+    let beat: HeartbeatData = body(command)?;
+    let member = Member {
+        client_id: beat.client_id.as_str().into(),
+        language: command.language,
+        version: command.version,
+        remote: client.remote,
+        heard: turn.time,
+    };
+    let mut outdated = beat.heartbeat_fingerprint == 0;
+    for data in &beat.consumer_data_set {
+        outdated |= consumer_beat(catalogue, clients, turn, client, &beat, data, &member, actions);
+    }
+    for data in &beat.producer_data_set {
+        clients.producers.register(&data.group_name, client.connection, member.clone());
+    }
+    let mut answer = ok();
+    HeartbeatResponse { supports_v2: true, subscriptions_changed: outdated }.encode(&mut answer.ext);
+    Ok(answer)
+}
+
+/// One consumer group of a heartbeat; `true` when its subscriptions are not those of the last fingerprint.
+fn consumer_beat(
+    catalogue: &mut Catalogue,
+    clients: &mut Clients,
+    turn: &Turn,
+    client: &Client,
+    beat: &HeartbeatData,
+    data: &ConsumerData,
+    member: &Member,
+    actions: &mut Vec<Action>,
+) -> bool {
+    let found = catalogue.find_group(turn, &data.group_name);
+    let Some((group, settings)) = found else { return false };
+    let ordered = data
+        .subscription_data_set
+        .iter()
+        .any(|subscription| catalogue.topics.get(&subscription.topic).is_some_and(|(_, topic)| topic.order));
+    let sys_flag = if data.unit_mode { sys_flag::topic::UNIT_SUB } else { 0 };
+    let retry_topic = topic_name::retry_topic(&group);
+    if !turn.is_slave() && !catalogue.tables.is_full() && !catalogue.is_closed(turn, &retry_topic) {
+        catalogue.topics.ensure(turn.time.wall, &retry_topic, settings.retry_queue_nums, ordered, sys_flag);
+    }
+    let group_beat = GroupBeat {
+        data,
+        fingerprint: beat.heartbeat_fingerprint,
+        without_subscriptions: beat.without_sub && beat.heartbeat_fingerprint != 0,
+    };
+    let (changed, outdated) = clients.consumers.register(&group, &group_beat, client.connection, member.clone());
+    notify(catalogue, turn, &changed, actions);
+    outdated
+}
+
+/// UNREGISTER_CLIENT: a client says goodbye.
+pub(crate) fn unregister_client(
+    catalogue: &Catalogue,
+    clients: &mut Clients,
+    turn: &Turn,
+    client: &Client,
+    command: &Command,
+    actions: &mut Vec<Action>,
+) -> Result<Command, Error> {
+    let header = UnregisterClientRequest::decode(&command.ext)?;
+    if let Some(group) = header.producer_group {
+        clients.producers.unregister(group, client.connection);
+    }
+    if let Some(group) = header.consumer_group {
+        let changed = clients.consumers.unregister(group, client.connection);
+        notify(catalogue, turn, &changed, actions);
+    }
+    Ok(ok())
+}
+
+/// CHECK_CLIENT_CONFIG: whether the broker can filter as the client wants.
+pub(crate) fn check_client_config(
+    consumption: &mut Consumption,
+    turn: &Turn,
+    command: &Command,
+) -> Result<Command, Error> {
+    let CheckClientRequest { subscription_data: wanted, .. } = body(command)?;
+    consumption.filters.find(turn.config.requests.property_filter, &wanted.expression_type, &wanted.sub_string)?;
+    Ok(ok())
+}
+
+/// GET_CONSUMER_LIST_BY_GROUP: the members that share the queues of a group.
+pub(crate) fn consumer_list(clients: &Clients, command: &Command) -> Result<Command, Error> {
+    let header = ConsumerGroupRequest::decode(&command.ext)?;
+    let group = clients
+        .consumers
+        .get(header.consumer_group)
+        .ok_or_else(|| Error::Failed { reason: format!("no consumer for this group, {}", header.consumer_group) })?;
+    let consumer_id_list = group.members.values().map(|member| member.client_id.to_string()).collect();
+    Ok(ok_json(&ConsumerIdList { consumer_id_list }))
+}
+
+/// Tells members that their group changed (40), unless it is switched off for the broker or the group.
+pub(in crate::broker) fn notify(catalogue: &Catalogue, turn: &Turn, changed: &Changed, actions: &mut Vec<Action>) {
+    if !turn.config.requests.notify_consumer_ids_changed {
+        return;
+    }
+    for (group, members) in &changed.notify {
+        if catalogue.groups.get(group).is_some_and(|(_, settings)| !settings.notify_consumer_ids_changed_enable) {
+            continue;
+        }
+        for member in members {
+            actions.push(Action::Push { to: *member, command: ids_changed(group) });
+        }
+    }
+}
+
+fn ids_changed(group: &Arc<str>) -> Command {
+    let mut command = Command { code: request::NOTIFY_CONSUMER_IDS_CHANGED, flag: FLAG_ONEWAY, ..Command::default() };
+    ConsumerGroupRequest { consumer_group: group }.encode(&mut command.ext);
+    command
+}

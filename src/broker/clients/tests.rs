@@ -1,0 +1,103 @@
+//! Heartbeats, notifications, locks, and the figures of clients.
+
+use crate::broker::engine::action::Action;
+use crate::broker::engine::event::Event;
+use crate::broker::testing::{Bench, command, shown};
+use crate::protocol::codes::request::*;
+use crate::remoting::ConnectionId;
+
+/// Connections that were told of a change of group `g` since the last call.
+fn notified(bench: &mut Bench) -> Vec<u64> {
+    let told = |action: Action| match action {
+        Action::Push { to, command } if command.code == NOTIFY_CONSUMER_IDS_CHANGED => {
+            assert_eq!((command.ext.get("consumerGroup"), command.is_oneway()), (Some("g"), true));
+            Some(to.0)
+        }
+        _ => None,
+    };
+    bench.outside.drain(..).filter_map(told).collect()
+}
+
+#[test]
+fn members_are_told_of_each_other() {
+    let mut bench = Bench::new();
+    bench.create_topic("t");
+    let answer = bench.beat(1, "g", &["t"]);
+    assert_eq!(answer.ext.get("IS_SUPPORT_HEART_BEAT_V2"), Some("true"));
+    assert!(
+        bench.machine.core.catalogue.topics.get("%RETRY%g").is_some()
+            && bench.machine.core.catalogue.groups.get("g").is_some()
+    );
+    assert_eq!(notified(&mut bench), [1]);
+    bench.beat(1, "g", &["t"]);
+    assert!(notified(&mut bench).is_empty());
+    bench.beat(2, "g", &["t"]);
+    assert_eq!(notified(&mut bench), [1, 2]);
+    let ids = bench.ask(GET_CONSUMER_LIST_BY_GROUP, &[("consumerGroup", "g")], "");
+    assert_eq!(ids.body.to_bytes(), r#"{"consumerIdList":["client-1","client-2"]}"#.as_bytes());
+    bench.event(Event::Closed(ConnectionId(2)));
+    assert_eq!(notified(&mut bench), [1]);
+    let id = bench.send(command(
+        UNREGISTER_CLIENT,
+        &[("clientID", "client-1"), ("consumerGroup", "g"), ("producerGroup", "p")],
+        "",
+    ));
+    assert_eq!(bench.answer(id).unwrap().code, 0);
+    assert_eq!(bench.ask(GET_CONSUMER_LIST_BY_GROUP, &[("consumerGroup", "g")], "").code, 1);
+    assert_eq!(bench.snapshot().producers, []);
+}
+
+#[test]
+fn silent_clients_are_forgotten() {
+    let mut bench = Bench::new();
+    bench.beat(1, "g", &["t"]);
+    bench.pass(110_000);
+    bench.beat(2, "g", &["t"]);
+    bench.outside.clear();
+    bench.pass(20_000);
+    let closed =
+        bench.outside.iter().any(|action| matches!(action, Action::Disconnect { connection: ConnectionId(1), .. }));
+    assert!(closed);
+    assert_eq!(notified(&mut bench), [2]);
+}
+
+#[test]
+fn locks_are_granted_once() {
+    let mut bench = Bench::new();
+    let mut check = |client: &str, code: i32, expected: &str| {
+        let body = format!(
+            r#"{{"clientId":"{client}","consumerGroup":"g","mqSet":[{{"brokerName":"b","queueId":0,"topic":"t"}}]}}"#
+        );
+        let answer = bench.ask(code, &[], &body);
+        assert_eq!((answer.code, answer.body.to_bytes().as_ref()), (0, expected.as_bytes()), "{client}");
+    };
+    let granted = r#"{"lockOKMQSet":[{"brokerName":"b","queueId":0,"topic":"t"}]}"#;
+    check("a", LOCK_BATCH_MQ, granted);
+    check("b", LOCK_BATCH_MQ, r#"{"lockOKMQSet":[]}"#);
+    check("b", UNLOCK_BATCH_MQ, "");
+    check("a", LOCK_BATCH_MQ, granted);
+    check("a", UNLOCK_BATCH_MQ, "");
+    check("b", LOCK_BATCH_MQ, granted);
+    assert_eq!(bench.ask(LOCK_BATCH_MQ, &[], "{").code, 1);
+}
+
+#[test]
+fn a_consumer_hears_at_its_start_whether_it_may_filter() {
+    let check = |lines: &str, kind: &str, expression: &str, expected: (i32, &str)| {
+        let wanted = format!(r#"{{"topic":"t","expressionType":"{kind}","subString":"{expression}"}}"#);
+        let body = format!(r#"{{"clientId":"a","group":"g","subscriptionData":{wanted}}}"#);
+        let (code, remark, _) = shown(&Bench::with(lines).ask(CHECK_CLIENT_CONFIG, &[], &body));
+        assert!(code == expected.0 && remark.contains(expected.1), "{lines} {kind} {expression}: {code} {remark}");
+    };
+    check("", "TAG", "a || b", (0, ""));
+    check("", "SQL92", "a = 1", (1, "filter message by SQL92: its enablePropertyFilter is false"));
+    check("enablePropertyFilter = true", "SQL92", "a = 1", (0, ""));
+    check("enablePropertyFilter = true", "SQL92", "a = 1 AND", (23, "expected, at the end of the expression"));
+    check(
+        "enablePropertyFilter = true",
+        "SQL92",
+        "a = 1 AND b > 'x'",
+        (23, "at character 13 of the expression: > 'x'"),
+    );
+    check("enablePropertyFilter = true", "XPATH", "a", (1, "there are TAG and SQL92"));
+}

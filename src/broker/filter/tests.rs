@@ -1,0 +1,132 @@
+//! SQL92 filtering is divided into short slices. These tests count reads and turns, and measure no time.
+
+use crate::broker::engine::action::RequestId;
+use crate::broker::filter::budget::FilterBudget;
+use crate::broker::testing::{Bench, command, send_fields};
+use crate::protocol::codes::request::{NOTIFICATION, POP_MESSAGE, PULL_MESSAGE, SEND_MESSAGE_V2};
+use crate::protocol::command::Command;
+use crate::protocol::ids::PhysicalOffset;
+use crate::protocol::record::{BodyCrc, RecordView, records};
+use crate::protocol::sql92::Filter;
+use crate::store::{Patience, ReadError};
+
+const TERMS: usize = 3_000;
+const BACKLOG: usize = 200;
+/// No read may evaluate more comparisons than this.
+const READ_COMPARISONS_MAX: usize = 25_000;
+
+/// Matches the shops from `first` on. About 48 KB.
+fn shops(first: usize) -> String {
+    (first..first + TERMS).map(|shop| format!("shop='s{shop:04}'")).collect::<Vec<_>>().join(" OR ")
+}
+
+fn broker() -> Bench {
+    let mut bench = Bench::with("enablePropertyFilter = true");
+    bench.create_topic("t");
+    bench.create_group("g");
+    bench
+}
+
+/// Stores one message for each shop in a single turn.
+fn produce<'s>(bench: &mut Bench, shops: impl Iterator<Item = &'s str>) {
+    let send = |shop| command(SEND_MESSAGE_V2, &send_fields("t", "0", &format!("shop\u{1}{shop}\u{2}")), "m");
+    bench.send_together(&shops.map(send).collect::<Vec<_>>(), true);
+    assert!(bench.replies.iter().all(|(_, response)| response.code == 0));
+}
+
+/// A pull, pop or notification that waits for a match.
+fn consume(code: i32, from: i64, expression: &str) -> Command {
+    let from = from.to_string();
+    let common = [("consumerGroup", "g"), ("topic", "t"), ("queueId", "0"), ("maxMsgNums", "32")];
+    let own: &[_] = match code {
+        PULL_MESSAGE => &[
+            ("queueOffset", &*from),
+            ("sysFlag", "6"),
+            ("commitOffset", "0"),
+            ("suspendTimeoutMillis", "15000"),
+            ("subVersion", "0"),
+            ("expressionType", "SQL92"),
+            ("subscription", expression),
+        ],
+        _ => &[
+            ("invisibleTime", "60000"),
+            ("pollTime", "15000"),
+            ("bornTime", "0"),
+            ("expType", "SQL92"),
+            ("exp", expression),
+        ],
+    };
+    command(code, &[&common[..], own].concat(), "")
+}
+
+fn offsets(response: &Command) -> Vec<i64> {
+    records(&response.body.to_bytes(), BodyCrc::Check).map(|record| record.unwrap().queue_offset.0).collect()
+}
+
+#[test]
+fn a_long_expression_is_evaluated_in_many_short_reads() {
+    for code in [PULL_MESSAGE, POP_MESSAGE, NOTIFICATION] {
+        for is_held in [false, true] {
+            let mut bench = broker();
+            let held: Option<RequestId> = is_held.then(|| bench.send(consume(code, 0, &shops(0))));
+            let reads = bench.reads;
+            produce(&mut bench, std::iter::repeat_n("other", BACKLOG).chain(["s2999"]));
+            let id = held.unwrap_or_else(|| bench.send(consume(code, 0, &shops(0))));
+
+            let response = bench.answer(id).expect("the last message matches");
+            match code {
+                NOTIFICATION => assert_eq!(response.ext.get("hasMsg"), Some("true")),
+                _ => assert_eq!(offsets(&response), [BACKLOG as i64]),
+            }
+            let reads = bench.reads - reads;
+            assert!(BACKLOG * TERMS / reads <= READ_COMPARISONS_MAX, "code {code}, held {is_held}: {reads} reads");
+        }
+    }
+}
+
+#[test]
+fn a_read_that_ends_within_a_batch_skips_and_repeats_nothing() {
+    for code in [PULL_MESSAGE, POP_MESSAGE] {
+        let mut bench = broker();
+        produce(&mut bench, ["s0001", "other", "s0002"].into_iter().cycle().take(60));
+        let (mut received, mut from) = (Vec::new(), 0);
+        loop {
+            let id = bench.send(consume(code, from, &shops(0)));
+            let Some(response) = bench.answer(id) else { break };
+            received.extend(offsets(&response));
+            from = response.ext.get("nextBeginOffset").map_or(0, |next| next.parse().unwrap());
+        }
+        assert_eq!(received, (0..60).filter(|offset| offset % 3 != 1).collect::<Vec<_>>(), "code {code}");
+    }
+}
+
+#[test]
+fn a_message_that_exceeds_the_budget_alone_is_evaluated_on_the_io_pool() {
+    let mut bench = broker();
+    produce(&mut bench, [&*"x".repeat(30_000)].into_iter());
+    let bytes = bench.machine.store.view().record_at(PhysicalOffset(0), Patience::MayBlock).unwrap().unwrap();
+    let record = RecordView::parse(&bytes, BodyCrc::Check).unwrap();
+    let filter = Filter::parse(&["shop CONTAINS 'y'"; 100].join(" OR ")).unwrap();
+
+    assert!(matches!(FilterBudget::new(Patience::CachedOnly).matches(&filter, &record), Err(ReadError::WouldBlock)));
+    let mut on_pool = FilterBudget::new(Patience::MayBlock);
+    assert!(!on_pool.matches(&filter, &record).unwrap());
+    assert!(on_pool.is_spent());
+}
+
+#[test]
+fn a_turn_parses_one_long_expression_and_answers_the_rest_in_order_afterwards() {
+    const REQUESTS: usize = 8;
+    for code in [PULL_MESSAGE, POP_MESSAGE] {
+        let mut bench = broker();
+        // An invalid expression is never cached, and is answered in the turn that parses it.
+        let invalid: Vec<_> = (0..REQUESTS).map(|first| consume(code, 0, &(shops(first) + " OR"))).collect();
+        bench.send_together(&invalid, true);
+        assert_eq!(bench.yields, REQUESTS);
+        assert_eq!(bench.replies.iter().map(|(_, response)| response.code).collect::<Vec<_>>(), [23; REQUESTS]);
+        assert!(bench.replies.is_sorted_by_key(|(id, _)| *id));
+
+        bench.send_together(&vec![consume(code, 0, &shops(0)); REQUESTS], true);
+        assert_eq!(bench.yields, REQUESTS + 1, "a known expression is not parsed again");
+    }
+}

@@ -1,0 +1,470 @@
+//! What a broker does before it takes part in its group (Java: `BrokerPreOnlineService`). Pure.
+//!
+//! ```text
+//! master: for each other member, by id:  1007 "what is in your log?" -> more than here: fetch it -> next
+//!         then lead: a new epoch begins where the log ends, and followers are let in
+//!         for each other member, by id:  906 "follow me" -> its link stands -> its topics and groups, if they are newer
+//!                                        -> "step back", and its popped messages -> its delay offsets, its timers, its consumer offsets -> next
+//! slave:  906 to the master, "where is your log?" -> the link stands -> online
+//! nobody else, or a slave without a master: online at once
+//! any failure: again after a second, with the members of that moment
+//! ```
+//!
+//! A master whose copy does not count (`give-way`) leads only when it has the whole log of one slave, however long that takes and however often it
+//! is started meanwhile.
+//!
+//! A master whose last life did not end in order, and that had slaves, does the same without `enableSlaveActingMaster`: nobody names
+//! them to it, but they come to its port for the log by themselves. It waits for them a few seconds, and no longer.
+//!
+//! While the master was away its slave has let consumers go on and has delivered delayed messages: a master that came back with its
+//! own old offsets would have all of that done twice. And a master that has lost power with ASYNC_FLUSH has less of its log than the
+//! slaves which have acknowledged it: were they to follow at once, they would be cut back, and what producers were told is stored
+//! would be gone. So it follows them first. Java has no such step: there the logs differ from then on.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::known_slaves::Slaves;
+use crate::broker::ha::member_group::Members;
+use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset};
+
+/// A failed attempt is made again after this long.
+const RETRY_MILLIS: i64 = 1_000;
+/// A log that does not grow so often in a row is not waited for.
+const STALLS_MAX: u32 = 3;
+/// A slave is told to step back so often at most: while its master keeps failing to join, it is to serve.
+const STEP_BACKS_MAX: u32 = 10;
+/// A member that was told where the log is has this long to connect; a Java slave looks every 5 s.
+const LINK_MILLIS: i64 = 10_000;
+
+/// A master that comes back waits this long for the slaves it had; they try to reach it once a second.
+pub const SLAVES_MILLIS: i64 = 5_000;
+
+/// How a master that gives way is freed of a slave that does not come back.
+const ANOTHER: &str = "To copy another slave instead, touch give-way in storePathRootDir again and restart this broker";
+
+/// Whom a master waits for.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Awaited {
+    /// The slaves that it had.
+    pub slaves: Slaves,
+    /// No NameServer says who is in the group: only who comes by itself is known.
+    pub unnamed: bool,
+}
+
+/// A question to another member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Question {
+    /// 1007: a master asks how long the log is.
+    Log,
+    /// 906: a master tells a slave where it is, a slave asks its master.
+    Exchange,
+    /// 21.
+    Topics,
+    /// 201.
+    Groups,
+    /// Ours: a slave is to stop acting, and to say which popped messages are in flight.
+    StepBack,
+    /// 45.
+    DelayOffsets,
+    /// 60.
+    Timers,
+    /// 43.
+    ConsumerOffsets,
+}
+
+/// What to do next.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Ask a member; [`Joining::answered`] follows.
+    Ask {
+        /// Its id.
+        member: BrokerId,
+        /// Where it is.
+        address: String,
+        /// What.
+        question: Question,
+    },
+    /// Wait for an event, or until then.
+    Wait {
+        /// When to look again; `None` when only an event helps.
+        until: Option<Moment>,
+        /// What for.
+        waits_for: String,
+    },
+    /// Begin an epoch of its own; [`Joining::leads`] follows.
+    Lead,
+    /// Take part.
+    Online,
+}
+
+/// How far it is with one member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Log,
+    /// The log grows to `until`; it had `end` at `since`.
+    CatchUp {
+        until: PhysicalOffset,
+        end: PhysicalOffset,
+        since: Moment,
+    },
+    Exchange,
+    Link {
+        since: Moment,
+    },
+    Topics,
+    Groups,
+    StepBack,
+    DelayOffsets,
+    Timers,
+    ConsumerOffsets,
+}
+
+/// The way of one broker into its group.
+#[derive(Debug)]
+pub struct Joining {
+    own: BrokerId,
+    awaited: Awaited,
+    /// Slaves that have come by themselves, and where they take requests.
+    greeted: BTreeMap<BrokerId, String>,
+    /// Until when it waits for slaves that nobody names.
+    until: Option<Moment>,
+    /// Members whose log is not longer.
+    compared: BTreeSet<BrokerId>,
+    /// Whether it has begun an epoch, or is about to; a slave never does.
+    leading: Option<bool>,
+    /// Members whose offsets are here.
+    done: BTreeSet<BrokerId>,
+    current: Option<(BrokerId, Stage)>,
+    asking: bool,
+    /// Whether the log has timers, of which a slave may have delivered some.
+    pub(super) has_timers: bool,
+    /// Its log may be shorter than it was.
+    pub(super) has_lost_power: bool,
+    retry_at: Moment,
+    failure: Option<String>,
+    /// Who has failed so far, and who did last.
+    failed: BTreeSet<BrokerId>,
+    failed_last: Option<BrokerId>,
+    /// How often in a row the log of a member did not grow.
+    stalls: BTreeMap<BrokerId, u32>,
+    /// How often each was told to step back.
+    step_backs: BTreeMap<BrokerId, u32>,
+}
+
+impl Joining {
+    /// The first step of the broker with this id.
+    #[must_use]
+    pub fn new(own: BrokerId, awaited: Awaited) -> Joining {
+        Joining {
+            own,
+            awaited,
+            greeted: BTreeMap::new(),
+            until: None,
+            compared: BTreeSet::new(),
+            leading: None,
+            done: BTreeSet::new(),
+            current: None,
+            asking: false,
+            has_timers: false,
+            has_lost_power: false,
+            retry_at: Moment(i64::MIN),
+            failure: None,
+            failed: BTreeSet::new(),
+            failed_last: None,
+            stalls: BTreeMap::new(),
+            step_backs: BTreeMap::new(),
+        }
+    }
+
+    /// A slave has come to the port for the log, and may be asked at this address; without one it has nothing to give.
+    pub fn greeted(&mut self, slave: BrokerId, address: Option<String>) {
+        match address {
+            Some(address) => drop(self.greeted.insert(slave, address)),
+            None => drop(self.awaited.slaves.ids.remove(&slave)),
+        }
+    }
+
+    /// The slaves that it has compared its log with.
+    #[must_use]
+    pub fn came(&self) -> &BTreeSet<BrokerId> {
+        &self.compared
+    }
+
+    /// What to do now; `end` is that of the log, `linked` whether the log flows between this broker and that member.
+    pub fn step(
+        &mut self,
+        now: Moment,
+        members: Option<&Members>,
+        end: PhysicalOffset,
+        linked: impl Fn(BrokerId, &str) -> bool,
+    ) -> Step {
+        if members.is_none() && !self.awaited.unnamed {
+            return self.wait(None, "a NameServer that says who is in the group");
+        }
+        let until = *self.until.get_or_insert(now.plus(SLAVES_MILLIS));
+        let members = &self.known(now >= until, members);
+        if let Some((member, Stage::CatchUp { until, .. })) = self.current
+            && end >= until
+        {
+            self.has_all_of(member);
+            self.current = None;
+        }
+        let Some((member, address)) = self.next(members) else { return self.nobody_left(now, until) };
+        let named = name_of(member, address);
+        if self.asking {
+            return self.wait(None, &format!("an answer of {named}"));
+        }
+        if now < self.retry_at {
+            return self.wait(Some(self.retry_at), &named);
+        }
+        let first = match (self.compares(), self.awaited.unnamed) {
+            (true, _) => Stage::Log,
+            (false, false) => Stage::Exchange,
+            // Who comes by itself needs not be told where the log is.
+            (false, true) => Stage::Topics,
+        };
+        let stage = self.current.filter(|(current, _)| *current == member).map_or(first, |(_, stage)| stage);
+        self.go_on(now, (member, address), stage, end, linked(member, address))
+    }
+
+    /// The next step with one member.
+    fn go_on(
+        &mut self,
+        now: Moment,
+        (member, address): (BrokerId, &str),
+        stage: Stage,
+        end: PhysicalOffset,
+        is_linked: bool,
+    ) -> Step {
+        let named = name_of(member, address);
+        let stage = match stage {
+            Stage::CatchUp { until, end: before, since } if end > before || now.since(since) < LINK_MILLIS => {
+                let since = if end > before { now } else { since };
+                if end > before && before.0 >= 0 {
+                    self.stalls.remove(&member);
+                }
+                if end.0 > 0 {
+                    self.begins_with(member);
+                }
+                self.current = Some((member, Stage::CatchUp { until, end, since }));
+                let what = format!("what {named} has and this log has not, {} bytes", until - end);
+                return self.wait(Some(since.plus(LINK_MILLIS)), &what);
+            }
+            Stage::CatchUp { .. } => {
+                self.stalled(member);
+                self.fail(now, format!("the log does not grow for {} s", LINK_MILLIS / 1_000));
+                return self.wait(Some(self.retry_at), &named);
+            }
+            Stage::Link { .. } if is_linked => match self.own {
+                BrokerId::MASTER => Stage::Topics,
+                _ => return Step::Online,
+            },
+            Stage::Link { since } if now.since(since) >= LINK_MILLIS => {
+                self.fail(now, format!("the log does not flow after {} s", LINK_MILLIS / 1_000));
+                return self.wait(Some(self.retry_at), &named);
+            }
+            Stage::Link { since } => {
+                let what = format!("the log to flow between this broker and {named}");
+                return self.wait(Some(since.plus(LINK_MILLIS)), &what);
+            }
+            stage => stage,
+        };
+        self.current = Some((member, stage));
+        self.asking = true;
+        let question = match stage {
+            Stage::Log | Stage::CatchUp { .. } => Question::Log,
+            Stage::Topics => Question::Topics,
+            Stage::Groups => Question::Groups,
+            Stage::StepBack => Question::StepBack,
+            Stage::DelayOffsets => Question::DelayOffsets,
+            Stage::Timers => Question::Timers,
+            Stage::ConsumerOffsets => Question::ConsumerOffsets,
+            Stage::Exchange | Stage::Link { .. } => Question::Exchange,
+        };
+        Step::Ask { member, address: address.to_owned(), question }
+    }
+
+    /// Those that NameServers name, and those that have come by themselves. Of these one that has gone again may have gone for ever.
+    fn known(&mut self, is_late: bool, named: Option<&Members>) -> Members {
+        let named = named.cloned().unwrap_or_default().0;
+        if is_late && !self.asking {
+            let Slaves { gives_way, source, .. } = self.awaited.slaves;
+            let counts = |slave: BrokerId| gives_way && source.is_none_or(|source| source == slave);
+            self.greeted.retain(|slave, _| named.contains_key(slave) || !self.failed.contains(slave) || counts(*slave));
+        }
+        let mut members = self.greeted.clone();
+        members.extend(named);
+        Members(members)
+    }
+
+    /// What a member has more does not come: its log begins behind the end of this one, perhaps. It gives up nothing that this master has not.
+    fn stalled(&mut self, member: BrokerId) {
+        let stalls = self.stalls.entry(member).or_default();
+        *stalls += 1;
+        if *stalls < STALLS_MAX {
+            return;
+        }
+        self.stalls.remove(&member);
+        if self.awaited.slaves.gives_way {
+            tracing::warn!(
+                member = member.0,
+                "the log of a slave, which counts, cannot be fetched; trying on. {ANOTHER}"
+            );
+        } else {
+            tracing::warn!(
+                member = member.0,
+                "what a slave has more cannot be fetched, this master goes on without it"
+            );
+            self.compared.insert(member);
+        }
+    }
+
+    /// The log has all that this member has.
+    fn has_all_of(&mut self, member: BrokerId) {
+        self.begins_with(member);
+        self.compared.insert(member);
+    }
+
+    /// The log has something of this member: of a master that gives way it is that member's or none.
+    fn begins_with(&mut self, member: BrokerId) {
+        if self.awaited.slaves.gives_way {
+            self.awaited.slaves.source.get_or_insert(member);
+        }
+    }
+
+    /// Whose log a master that gives way has begun to copy.
+    #[must_use]
+    pub fn source(&self) -> Option<BrokerId> {
+        self.awaited.slaves.source
+    }
+
+    /// Whether this master can do nothing without something in the log of the member that it asks.
+    #[must_use]
+    pub fn needs_a_log(&self) -> bool {
+        let Slaves { gives_way, source, .. } = self.awaited.slaves;
+        let counts = |member: BrokerId| source.is_none_or(|source| source == member);
+        gives_way && self.compares() && self.current.is_some_and(|(member, _)| counts(member))
+    }
+
+    /// The member has answered, or not; [`Question::Log`] with the end of its log when this one is to grow to there.
+    pub fn answered(&mut self, now: Moment, result: Result<Option<PhysicalOffset>, String>) {
+        self.asking = false;
+        let Some((member, stage)) = self.current else { return };
+        match (result, stage) {
+            (Err(reason), _) => {
+                if self.needs_a_log() && self.failure.as_ref() != Some(&reason) {
+                    tracing::warn!(member = member.0, reason, "this master gives way, and cannot copy a slave");
+                }
+                self.fail(now, reason);
+            }
+            (Ok(Some(until)), Stage::Log) => {
+                self.current = Some((member, Stage::CatchUp { until, end: PhysicalOffset(-1), since: now }));
+            }
+            (Ok(_), Stage::Log | Stage::CatchUp { .. }) => {
+                self.has_all_of(member);
+                self.current = None;
+                self.failure = None;
+            }
+            (Ok(_), Stage::Exchange | Stage::Link { .. }) => {
+                self.current = Some((member, Stage::Link { since: now }));
+            }
+            (Ok(_), Stage::Topics) => self.current = Some((member, Stage::Groups)),
+            // Without NameServers that name the members nobody acts.
+            (Ok(_), Stage::Groups)
+                if !self.awaited.unnamed && self.step_backs.get(&member) != Some(&STEP_BACKS_MAX) =>
+            {
+                *self.step_backs.entry(member).or_default() += 1;
+                self.current = Some((member, Stage::StepBack));
+            }
+            (Ok(_), Stage::Groups | Stage::StepBack) => self.current = Some((member, Stage::DelayOffsets)),
+            (Ok(_), Stage::DelayOffsets) if self.has_timers => self.current = Some((member, Stage::Timers)),
+            (Ok(_), Stage::DelayOffsets | Stage::Timers) => self.current = Some((member, Stage::ConsumerOffsets)),
+            (Ok(_), Stage::ConsumerOffsets) => {
+                self.done.insert(member);
+                self.current = None;
+                self.failure = None;
+            }
+        }
+    }
+
+    /// Its epoch is on disk, and the log takes messages.
+    pub fn leads(&mut self) {
+        self.leading = Some(true);
+    }
+
+    /// Whether it has said [`Step::Lead`], and [`Joining::leads`] is still to come.
+    #[must_use]
+    pub fn is_about_to_lead(&self) -> bool {
+        self.leading == Some(false)
+    }
+
+    /// Whether followers may be let in: what they have and this log has not is here.
+    #[must_use]
+    pub fn is_leading(&self) -> bool {
+        self.leading == Some(true)
+    }
+
+    /// Whether it still compares logs.
+    fn compares(&self) -> bool {
+        self.own == BrokerId::MASTER && self.leading.is_none()
+    }
+
+    fn nobody_left(&mut self, now: Moment, until: Moment) -> Step {
+        if self.own != BrokerId::MASTER || self.leading == Some(true) {
+            return Step::Online;
+        }
+        if self.leading.is_none() {
+            let Slaves { ids, gives_way, source } = &self.awaited.slaves;
+            match source {
+                None if *gives_way => return self.wait(None, "a slave whose copy of the log counts"),
+                Some(source) if !self.compared.contains(source) => {
+                    return self.wait(None, &format!("broker {source}, whose log it has begun to copy. {ANOTHER}"));
+                }
+                _ => {}
+            }
+            if let Some(slave) = ids.difference(&self.compared).next().filter(|_| now < until) {
+                return self.wait(Some(until), &format!("broker {slave}, which followed this master before"));
+            }
+            self.leading = Some(false);
+            return Step::Lead;
+        }
+        self.wait(None, "its epoch on disk")
+    }
+
+    /// Whom to turn to: a master to each of the others, a slave to its master.
+    fn next<'a>(&self, members: &'a Members) -> Option<(BrokerId, &'a str)> {
+        if self.leading == Some(false) {
+            return None;
+        }
+        let behind = if self.compares() { &self.compared } else { &self.done };
+        let mut others = members.0.iter().filter(|(id, _)| **id != self.own && !behind.contains(id));
+        let found = match self.own {
+            // Whoever has a log will do: one that has none, or has gone, holds up nobody.
+            BrokerId::MASTER if self.awaited.slaves.gives_way => {
+                others.clone().find(|(id, _)| Some(**id) > self.failed_last).or_else(|| others.next())
+            }
+            BrokerId::MASTER => others.next(),
+            _ => others.find(|(id, _)| **id == BrokerId::MASTER),
+        };
+        found.map(|(id, address)| (*id, address.as_str()))
+    }
+
+    fn fail(&mut self, now: Moment, reason: String) {
+        self.failed_last = self.current.take().map(|(member, _)| member);
+        self.failed.extend(self.failed_last);
+        self.retry_at = now.plus(RETRY_MILLIS);
+        self.failure = Some(reason);
+    }
+
+    fn wait(&self, until: Option<Moment>, what: &str) -> Step {
+        let failure = self.failure.as_deref().map(|failure| format!(" ({failure})")).unwrap_or_default();
+        Step::Wait { until, waits_for: format!("{what}{failure}") }
+    }
+}
+
+fn name_of(member: BrokerId, address: &str) -> String {
+    format!("broker {member} at {address}")
+}
+
+#[cfg(test)]
+mod tests;

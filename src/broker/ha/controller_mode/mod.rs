@@ -1,0 +1,93 @@
+//! A broker whose role a Controller decides (`enableControllerMode`; Java: `ReplicasManager`, `AutoSwitchHAService`). Pure, but for `files.rs`.
+//!
+//! ```text
+//! Controllers <--id, heartbeats, 1001--> session --Assignment--> replica --Effect--> entry: the broker's role, its log, its answers
+//!                                                                   |
+//!                            as master: lease (may it write?), sync_set (who must have a message, what is confirmed)
+//!
+//! waiting --named--> promoting --numbers known, log synced--> opening --epoch on disk--> marking --> leading --hands over--> waiting
+//!    \--another is named--> slave: asks it where its log is (906), cuts back what it has not, copies on
+//! ```
+//!
+//! The log goes over the links of `replication/` with the master epoch as their term, the tables as between any master and slave. The role changes
+//! the way that of a DLedger member does (`raft/entry.rs`).
+//!
+//! Invariants:
+//! - A master epoch is led by one life of one replica, once. Whoever is named again after a restart has a new election held.
+//! - A master writes only while nobody else can: under a lease of the Controller, or while all who could be elected have promised not to lead.
+//! - Whoever the Controller may take for a member of the SyncStateSet has all that is confirmed, or says that it is in doubt.
+//! - Nobody leaves the set before what it has confirmed is on the master's disk.
+//!
+//! Must not know: sockets, how the Controllers agree.
+
+pub(crate) mod handler;
+mod identity_files;
+mod lease;
+mod master;
+mod replica;
+mod session;
+mod status;
+mod sync_state_set;
+
+use smallvec::SmallVec;
+
+use crate::protocol::command::Command;
+use crate::protocol::ids::{BrokerId, Moment};
+use crate::protocol::raft::Term;
+
+pub use identity_files::ReplicaFile;
+pub(crate) use identity_files::recall;
+pub use replica::Replica;
+pub use status::{ReplicaRole, ReplicaStatus};
+
+/// As a number of slaves that a message waits for: those of the SyncStateSet, whoever they are by then.
+pub(crate) const WHOLE_SET: usize = usize::MAX;
+
+/// Ids of replicas, in rising order.
+pub type Ids = SmallVec<[BrokerId; 4]>;
+
+/// What a Controller or another replica was asked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Question {
+    /// A heartbeat to the Controller at that place of the list, sent then; whether that one has long been silent.
+    Heartbeat(usize, Moment, bool),
+    /// The request with this code that leads on to an id or a role, to the Controller at that place, sent then.
+    Errand(i32, usize, Moment),
+    /// Another SyncStateSet, in this epoch.
+    Alter(Term),
+    /// Where the log of this epoch's master is.
+    Master(Term),
+    /// That a slave of this epoch does not lead, sent then.
+    Promise(Term, BrokerId, Moment),
+}
+
+impl Question {
+    /// Whether the next one goes over a new connection if this one gets no answer: after a partition TCP may take minutes to try the old one again.
+    /// Not lightly with a Controller, since Java's takes a closed connection for a dead broker.
+    pub(crate) fn gives_connection_up(self) -> bool {
+        matches!(self, Question::Heartbeat(.., true) | Question::Master(_) | Question::Promise(..))
+    }
+}
+
+/// What the broker does next, in this order.
+#[derive(Debug)]
+enum Effect {
+    /// Ask whoever has this address.
+    Call(String, Command, Question),
+    /// Write a file, or remove it.
+    Save(ReplicaFile, Option<String>),
+    /// Sync the log now.
+    Sync,
+    /// The log follows [`Replica::master`] from now on, or nobody.
+    Follow,
+    /// The master hands over: its slaves are to fetch its tables once more.
+    LastTables,
+    /// Append the first record of the epoch.
+    Mark(Term),
+    /// It is not the master of this epoch any more, nor on its way.
+    StepsDown { term: Term, has_led: bool },
+}
+
+fn request(code: i32) -> Command {
+    Command { code, ..Command::default() }
+}

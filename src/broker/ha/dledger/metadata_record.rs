@@ -1,0 +1,179 @@
+//! A change of one topic or one group as it stands in the log of a DLedger group: a message of [`topic_name::DLEDGER_TABLES`]. Pure.
+//!
+//! ```text
+//! {"groupConfig":null, "name":"orders", "table":"TOPIC", "topicConfig":{Java's TopicConfig}}     no configuration: it is gone
+//! property GONE_TOPIC=orders when the topic is gone: by that the store forgets its queues, wherever it dispatches the record
+//! ```
+//!
+//! The whole entry stands in it and nothing else, so the newest record of a name says all of it, and applying all of them again ends at the same.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::broker::metadata::groups::GroupEntry;
+use crate::protocol::body::group::SubscriptionGroupConfig;
+use crate::protocol::body::topic::TopicConfig;
+use crate::protocol::ids::{Millis, PhysicalOffset, QueueId};
+use crate::protocol::json;
+use crate::protocol::properties::{self, key};
+use crate::protocol::topic_name;
+use crate::store::NewMessage;
+
+/// The longest body; what is longer is refused. A topic has some hundred bytes, unless somebody gives it many attributes.
+pub const RECORD_BYTES_MAX: usize = 64 << 10;
+
+/// What an entry is from the record on; none when it is gone.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Changed {
+    Topic { name: Arc<str>, config: Option<TopicConfig> },
+    Group { name: Arc<str>, entry: Option<GroupEntry> },
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+enum Table {
+    #[default]
+    Topic,
+    Group,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Body {
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    forbidden: BTreeMap<String, i32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    group_config: Option<SubscriptionGroupConfig>,
+    name: String,
+    table: Table,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    topic_config: Option<TopicConfig>,
+}
+
+impl Changed {
+    /// Reads a record's body.
+    ///
+    /// # Errors
+    /// When it is not one of these.
+    pub(super) fn from_body(body: &[u8]) -> Result<Changed, json::JsonError> {
+        let Body { forbidden, group_config, name, table, topic_config } = json::from_java(body)?;
+        let name: Arc<str> = name.into();
+        Ok(match table {
+            Table::Topic => {
+                let config = topic_config.map(|config| TopicConfig { topic_name: name.to_string(), ..config });
+                Changed::Topic { name, config }
+            }
+            Table::Group => {
+                let entry = |config| {
+                    let config = SubscriptionGroupConfig { group_name: name.to_string(), ..config };
+                    GroupEntry { config: Arc::new(config), forbidden }
+                };
+                Changed::Group { entry: group_config.map(entry), name }
+            }
+        })
+    }
+
+    /// The record's body.
+    pub(super) fn to_body(&self) -> Vec<u8> {
+        json::to_java(&match self {
+            Changed::Topic { name, config } => {
+                Body { name: name.to_string(), table: Table::Topic, topic_config: config.clone(), ..Body::default() }
+            }
+            Changed::Group { name, entry } => Body {
+                forbidden: entry.as_ref().map(|entry| entry.forbidden.clone()).unwrap_or_default(),
+                group_config: entry.as_ref().map(|entry| (*entry.config).clone()),
+                name: name.to_string(),
+                table: Table::Group,
+                ..Body::default()
+            },
+        })
+    }
+
+    /// The topic that is gone by this.
+    pub(super) fn gone_topic(&self) -> Option<&Arc<str>> {
+        match self {
+            Changed::Topic { name, config: None } => Some(name),
+            _ => None,
+        }
+    }
+
+    /// The message that stores it.
+    pub(super) fn to_message(&self, now: Millis, host: SocketAddr, body: Vec<u8>) -> NewMessage {
+        let mut properties = String::new();
+        // No queue has a name with a control character, so nothing is forgotten for one.
+        if let Some(name) = self.gone_topic().filter(|name| !name.contains(char::is_control)) {
+            properties::append(&mut properties, key::GONE_TOPIC, name);
+        }
+        system_message(topic_name::DLEDGER_TABLES, now, host, properties, body.into())
+    }
+}
+
+/// A message that a member writes for its group.
+pub(in crate::broker) fn system_message(
+    topic: &'static str,
+    now: Millis,
+    host: SocketAddr,
+    properties: String,
+    body: Bytes,
+) -> NewMessage {
+    NewMessage {
+        topic: topic.into(),
+        queue: QueueId(0),
+        flag: 0,
+        sys_flag: 0,
+        born: now,
+        born_host: host,
+        store_host: host,
+        reconsume_times: 0,
+        prepared_transaction_offset: PhysicalOffset(0),
+        properties: properties.into(),
+        body,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(changed: &Changed, body: &str) {
+        assert_eq!(String::from_utf8(changed.to_body()).unwrap(), body);
+        assert_eq!(Changed::from_body(body.as_bytes()).unwrap(), *changed);
+    }
+
+    #[test]
+    fn an_entry_is_whole_in_its_record() {
+        let config = TopicConfig { topic_name: "t".to_owned(), perm: 4, ..TopicConfig::default() };
+        let topic = |config| Changed::Topic { name: "t".into(), config };
+        check(
+            &topic(Some(config)),
+            r#"{"name":"t","table":"TOPIC","topicConfig":{"attributes":{},"order":false,"perm":4,"readQueueNums":16,"topicFilterType":"SINGLE_TAG","topicName":"t","topicSysFlag":0,"writeQueueNums":16}}"#,
+        );
+        check(&topic(None), r#"{"name":"t","table":"TOPIC"}"#);
+        let config = SubscriptionGroupConfig { group_name: "g".to_owned(), ..SubscriptionGroupConfig::default() };
+        let text = String::from_utf8(json::to_java(&config)).unwrap();
+        let forbidden = BTreeMap::from([("t".to_owned(), 4)]);
+        let entry = Some(GroupEntry { config: Arc::new(config), forbidden });
+        check(
+            &Changed::Group { name: "g".into(), entry },
+            &format!(r#"{{"forbidden":{{"t":4}},"groupConfig":{text},"name":"g","table":"GROUP"}}"#),
+        );
+        check(&Changed::Group { name: "g".into(), entry: None }, r#"{"name":"g","table":"GROUP"}"#);
+        assert!(Changed::from_body(b"term 7 of g: n0 leads").is_err());
+    }
+
+    #[test]
+    fn only_a_topic_that_is_gone_says_so_to_the_store() {
+        let check = |changed: Changed, properties: &str| {
+            let message = changed.to_message(Millis(1), ([127, 0, 0, 1], 1).into(), changed.to_body());
+            assert_eq!(message.properties, properties.as_bytes());
+        };
+        check(Changed::Topic { name: "t".into(), config: None }, "MQC_GONE_TOPIC\u{1}t\u{2}");
+        check(Changed::Topic { name: "t\u{2}x".into(), config: None }, "");
+        check(Changed::Topic { name: "t".into(), config: Some(TopicConfig::default()) }, "");
+        check(Changed::Group { name: "t".into(), entry: None }, "");
+    }
+}

@@ -1,0 +1,147 @@
+//! Whether a slave has a copy of the log that this master has not: then it is not ready, and nobody replaces the slave's disk next.
+//!
+//! ```text
+//! a slave greets again and again and does not follow --------------------------> stands apart, until it follows
+//! the log began with nothing, and NameServers name others of this name --------> held back until each of them has come, or is gone
+//! ```
+//!
+//! A master that began with nothing and of whose name there is nobody else is ready at once; no start waits for an answer of a slave. So is one whose only
+//! NameServer is its own and begins with it: whether that has heard of a slave yet is chance.
+
+use std::collections::BTreeMap;
+
+use crate::broker::engine::action::Action;
+use crate::broker::engine::context::Turn;
+use crate::broker::ha::Leadership;
+use crate::broker::ha::member_group::Members;
+use crate::protocol::ids::{BrokerId, PhysicalOffset};
+use crate::replication::progress::Replica;
+
+/// A slave that has greeted so often and does not follow will not.
+const GREETINGS_MAX: u32 = 3;
+
+/// The copies that others of a master's name may have.
+#[derive(Debug, Default)]
+pub struct OtherCopies {
+    /// Those that have greeted since they last followed.
+    greeted: BTreeMap<BrokerId, Greetings>,
+    /// Of a master that began with nothing: those that NameServers name and that have not come yet. None when that is settled.
+    unheard: Option<BTreeMap<BrokerId, String>>,
+}
+
+#[derive(Debug, Default)]
+struct Greetings {
+    times: u32,
+    /// Nobody has to wait for what it has: it is nothing more, or it is known that it does not follow.
+    counts: bool,
+    /// What to say of one that has another log, or more of it.
+    apart: Option<String>,
+}
+
+/// Whether a link is that of the member at this address. A Java slave does not say who it is, only where.
+pub(crate) fn is_link_of(replica: Replica, member: BrokerId, address: &str) -> bool {
+    match replica {
+        Replica::Broker(id) | Replica::Learner(id) => id == member,
+        Replica::Host(host) => address.rsplit_once(':').is_some_and(|(at, _)| at == host.to_string()),
+    }
+}
+
+impl OtherCopies {
+    pub(crate) fn new(began_with_nothing: bool) -> OtherCopies {
+        OtherCopies { greeted: BTreeMap::new(), unheard: began_with_nothing.then(BTreeMap::new) }
+    }
+
+    /// Why this master is held back.
+    fn awaits(&self) -> Option<String> {
+        let (id, address) = self.unheard.iter().flatten().next()?;
+        Some(format!(
+            "began with nothing, and broker {id} at {address}, which the NameServers name, may have an older copy: it has not come yet"
+        ))
+    }
+
+    /// A slave that follows has nothing that is not here.
+    fn follows(&mut self, replica: Replica) {
+        if let Replica::Broker(slave) = replica {
+            self.greeted.remove(&slave);
+        }
+        self.came(|slave, address| is_link_of(replica, slave, address));
+    }
+
+    fn came(&mut self, is_it: impl Fn(BrokerId, &str) -> bool) {
+        if let Some(unheard) = self.unheard.as_mut().filter(|unheard| !unheard.is_empty()) {
+            unheard.retain(|slave, address| !is_it(*slave, address));
+            if unheard.is_empty() {
+                self.unheard = None;
+            }
+        }
+    }
+}
+
+impl Leadership {
+    /// Whether this master began with nothing and has not heard yet who else there is of its name.
+    #[must_use]
+    pub fn looks_for_others(&self) -> bool {
+        self.part.copies.unheard.is_some()
+    }
+
+    /// A slave has come to the port for the log, and has not followed yet.
+    pub(in crate::broker) fn count_greeting(&mut self, turn: &Turn, slave: BrokerId, end: PhysicalOffset) {
+        if turn.is_slave() || self.part.is_joining() || self.replica().is_some() {
+            return;
+        }
+        let own = turn.view.log_range().1;
+        let greetings = self.part.copies.greeted.entry(slave).or_default();
+        greetings.times += 1;
+        greetings.counts = end <= own || greetings.times >= GREETINGS_MAX;
+        if greetings.apart.is_none() && greetings.times >= GREETINGS_MAX {
+            greetings.apart = Some(format!(
+                "broker {slave} copies nothing of this master, whose log goes on to {own}: it has another log, or more of it. Its own log says \
+                 what is missing here. To settle which copy counts, touch give-way in the storePathRootDir of the other one and restart that \
+                 broker. If broker {slave} is gone for good, restart this master"
+            ));
+        }
+        if greetings.counts {
+            self.part.copies.came(|other, _| other == slave);
+        }
+        self.review_copies(turn);
+    }
+
+    /// A slave follows this master.
+    pub(in crate::broker) fn followed_by(&mut self, turn: &Turn, replica: Replica) {
+        if !turn.is_slave() && !turn.config.is_elected() {
+            if let Replica::Broker(slave) = replica {
+                self.part.slaves.follows(slave);
+            }
+            self.part.copies.follows(replica);
+            self.review_copies(turn);
+        }
+    }
+
+    /// NameServers have said who else there is of this master's name.
+    pub(crate) fn others_named(&mut self, turn: &Turn, Members(members): &Members, actions: &mut Vec<Action>) {
+        if self.part.copies.unheard.is_none() {
+            return;
+        }
+        let (own, greeted, progress) = (turn.identity.id, &self.part.copies.greeted, &self.log.progress);
+        let has_come = |id: BrokerId, address: &str| {
+            greeted.get(&id).is_some_and(|greetings| greetings.counts)
+                || progress.sessions().any(|(_, session)| is_link_of(session.replica, id, address))
+        };
+        let others = members.iter().filter(|(id, address)| **id != own && !has_come(**id, address));
+        let unheard: BTreeMap<_, _> = others.map(|(id, address)| (*id, address.clone())).collect();
+        self.part.copies.unheard = Some(unheard).filter(|unheard| !unheard.is_empty());
+        self.review_copies(turn);
+        // Until then the container holds it back.
+        self.part.presence = Some(self.presence());
+        actions.extend(self.part.presence.clone().map(Action::Present));
+    }
+
+    fn review_copies(&mut self, turn: &Turn) {
+        let apart = self.part.copies.greeted.values().find_map(|greetings| greetings.apart.clone());
+        match apart {
+            Some(reason) => self.stand_apart(turn, reason),
+            // That is how each pair begins.
+            None => self.replicas.apart = self.part.copies.awaits(),
+        }
+    }
+}

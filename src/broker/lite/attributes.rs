@@ -1,0 +1,91 @@
+//! What the attributes of topics and groups say about lite topics, and the queue to which a message goes.
+
+use std::sync::Arc;
+
+use crate::broker::engine::context::Turn;
+use crate::broker::error::Error;
+use crate::broker::metadata::Catalogue;
+use crate::protocol::body::group::SubscriptionGroupConfig;
+use crate::protocol::body::topic::TopicConfig;
+use crate::protocol::lite;
+use crate::protocol::properties::{self, key};
+
+pub(super) fn is_parent(topic: &TopicConfig) -> bool {
+    topic.attributes.get("message.type").is_some_and(|kind| kind == "LITE")
+}
+
+/// How long its lite topics outlive their last message; for ever unless it is positive.
+pub(super) fn expiration_minutes(topic: &TopicConfig) -> i64 {
+    topic.attributes.get("lite.topic.expiration").and_then(|minutes| minutes.parse().ok()).unwrap_or(-1)
+}
+
+pub(super) fn bound_topic(group: &SubscriptionGroupConfig) -> Option<&str> {
+    group.attributes.get("lite.bind.topic").map(String::as_str)
+}
+
+/// A topic that has lite topics.
+pub(super) fn parent<'c>(catalogue: &'c Catalogue, topic: &str) -> Result<(&'c Arc<str>, &'c TopicConfig), Error> {
+    let (name, config) = catalogue.topic(topic)?;
+    let reason = || format!("topic {topic} has no lite topics: it needs the attribute message.type=LITE");
+    if is_parent(config) { Ok((name, config)) } else { Err(Error::InvalidParameter { reason: reason() }) }
+}
+
+/// A group that consumes the lite topics of a topic.
+pub(super) struct Group<'c> {
+    pub(super) name: &'c Arc<str>,
+    pub(super) config: &'c SubscriptionGroupConfig,
+}
+
+impl<'c> Group<'c> {
+    pub(super) fn bound_to(catalogue: &'c Catalogue, group: &str, topic: &str) -> Result<Group<'c>, Error> {
+        let (name, config) = catalogue.group(group)?;
+        if bound_topic(config) != Some(topic) {
+            let reason = format!(
+                "group {group} does not consume these lite topics: it needs the attribute lite.bind.topic={topic}"
+            );
+            return Err(Error::InvalidParameter { reason });
+        }
+        Ok(Group { name, config })
+    }
+
+    pub(super) fn says(&self, attribute: &str, value: &str) -> bool {
+        self.config.attributes.get(attribute).is_some_and(|said| said.eq_ignore_ascii_case(value))
+    }
+
+    /// A lite topic has one subscriber at a time.
+    pub(super) fn is_exclusive(&self) -> bool {
+        self.says("lite.sub.model", "Exclusive")
+    }
+
+    /// The next subscriber after one has left begins with the first message.
+    pub(super) fn rewinds_on_unsubscribe(&self) -> bool {
+        self.says("lite.sub.reset.offset.unsubscribe", "true")
+    }
+
+    /// Its clients get all lite topics without naming them.
+    pub(super) fn is_wildcard(&self) -> bool {
+        self.config.attributes.contains_key("lite.sub.wildcard")
+    }
+}
+
+/// The queue of a lite topic that a client has named.
+pub(super) fn queue(parent: &str, name: &str) -> Result<Arc<str>, Error> {
+    let queue = lite::queue_name(parent, name);
+    let reason = "a lite topic has none of $ , @ / \\ in its name, and at most 248 bytes together with its topic";
+    lite::split(&queue).ok_or_else(|| Error::InvalidParameter { reason: reason.to_owned() })?;
+    Ok(queue.into())
+}
+
+/// Names the queue of its lite topic in the properties of a message for `topic`; the store does the rest.
+pub(in crate::broker) fn route(turn: &Turn, topic: &TopicConfig, properties: &mut String) -> Result<(), Error> {
+    if !is_parent(topic) {
+        return Ok(());
+    }
+    let Some(name) = properties::get(properties, key::LITE_TOPIC) else { return Ok(()) };
+    let (queue, limit) = (queue(&topic.topic_name, name)?, turn.config.lite.topics_max);
+    if !turn.view.has_room_for_lite(&queue, limit) {
+        return Err(Error::LiteTopicsFull { limit });
+    }
+    properties::set(properties, key::INNER_MULTI_DISPATCH, &queue);
+    Ok(())
+}

@@ -1,0 +1,81 @@
+//! What the deletion of a topic or group, a reset and a copy of offsets do to lite topics.
+
+use std::sync::Arc;
+
+use super::split;
+use crate::broker::engine::action::{Action, OffsetSearch};
+use crate::broker::engine::core::Core;
+use crate::broker::error::Error;
+use crate::broker::lite::ack::InheritedHandles;
+use crate::broker::lite::evictions::LITE_EVICTIONS;
+use crate::broker::lite::offset_reset::Reset;
+use crate::broker::lite::{Lite, attributes, journal};
+use crate::broker::metadata::Catalogue;
+use crate::broker::requests::Outcome;
+use crate::protocol::headers::group_admin::CloneGroupOffsetRequest;
+use crate::protocol::lite;
+use crate::store::{LITE_DELETIONS, LiteDeletion};
+
+/// Whether a group consumes a topic through its lite topics.
+pub(in crate::broker) fn is_bound(catalogue: &Catalogue, group: &str, topic: &str) -> bool {
+    catalogue.groups.get(group).is_some_and(|(_, config)| attributes::bound_topic(config) == Some(topic))
+}
+
+/// INVOKE_BROKER_TO_RESET_OFFSET for such a group.
+pub(in crate::broker) fn reset_offsets(
+    search: OffsetSearch,
+    names_queue: bool,
+    actions: &mut Vec<Action>,
+) -> Result<Outcome, Error> {
+    if names_queue {
+        let reason = format!(
+            "group {} consumes lite topics, for which a queue of the parent topic means nothing; reset it by time",
+            search.group
+        );
+        return Err(Error::InvalidParameter { reason });
+    }
+    actions.push(Action::Scan(Arc::new(Reset(search))));
+    Ok(Outcome::Later)
+}
+
+/// CLONE_GROUP_OFFSET, after the offsets of ordinary queues were copied.
+pub(in crate::broker) fn clone_offsets(
+    core: &mut Core,
+    header: &CloneGroupOffsetRequest<'_>,
+    actions: &mut Vec<Action>,
+) {
+    let (lite, parts) = &mut split(core, actions);
+    let parent = header.topic.filter(|topic| !topic.trim().is_empty());
+    lite.clone_offsets(parts, parent, header.src_group, &header.dest_group.into());
+}
+
+/// DELETE_SUBSCRIPTIONGROUP, before the group leaves the table. A group that is made again inherits nothing.
+pub(in crate::broker) fn delete_group(core: &mut Core, group: &str, actions: &mut Vec<Action>) {
+    let (lite, parts) = &mut split(core, actions);
+    lite.polls.release(parts, |consumer, _| *consumer.group == *group);
+    lite.subscriptions.remove_group(group);
+    lite.leases.revoke_all(|pair| *pair.group == *group);
+    lite.evictions.lift_group(group);
+    journal::write(parts, LITE_EVICTIONS, lite.evictions.take_unlogged());
+    if parts.catalogue.groups.get(group).is_some_and(|(_, config)| attributes::bound_topic(config).is_some()) {
+        lite.inherited = InheritedHandles::default();
+    }
+}
+
+/// DELETE_TOPIC_IN_BROKER, before the topic leaves the table. Outside of a DLedger group, tables and offsets travel
+/// separately from the log. A slave could miss the deletion of a topic that is made again at once, and a crash could
+/// bring its offsets back, so the journal says where its lite topics end.
+pub(in crate::broker) fn delete_parent(core: &mut Core, topic: &str, actions: &mut Vec<Action>) {
+    let is_parent = core.catalogue.topics.get(topic).is_some_and(|(_, config)| attributes::is_parent(config));
+    if is_parent && core.leadership.in_group().is_none() {
+        let (_, parts) = &mut split(core, actions);
+        journal::write(parts, LITE_DELETIONS, [LiteDeletion::Parent(topic).to_string()]);
+    }
+}
+
+impl Lite {
+    /// The leases of a topic that is deleted go with it. Subscriptions stay, as they do when a lite topic expires.
+    pub(in crate::broker) fn forget_topic(&mut self, topic: &str) {
+        self.leases.revoke_all(|pair| lite::topic_of(&pair.topic) == topic);
+    }
+}

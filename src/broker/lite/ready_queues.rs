@@ -1,0 +1,83 @@
+//! Queues that may have messages for a client, or for all clients of a wildcard group.
+
+use std::ops::Bound::{Excluded, Unbounded};
+use std::sync::Arc;
+
+use super::What;
+use super::subscriptions::Queues;
+use crate::broker::engine::event::Event;
+use crate::broker::engine::scan::Scan;
+use crate::broker::offsets::TopicGroup;
+use crate::protocol::lite;
+use crate::store::{Patience, ReadError, View};
+
+#[derive(Debug, Default)]
+pub(super) struct Hints {
+    queues: Queues,
+    /// The hint that was taken last: they are taken in turns.
+    last: Option<Arc<str>>,
+    /// Those that could not be followed, until the next housekeeping.
+    deferred: Queues,
+}
+
+impl Hints {
+    /// Whether it is the only one. If not, whoever waits was woken by an earlier one.
+    pub(super) fn add(&mut self, queue: &Arc<str>) -> bool {
+        self.queues.insert(Arc::clone(queue)) && self.queues.len() == 1
+    }
+
+    /// Costs as much as the smaller of the two sets.
+    pub(super) fn add_all(&mut self, mut queues: Queues) {
+        if queues.len() > self.queues.len() {
+            std::mem::swap(&mut queues, &mut self.queues);
+        }
+        self.queues.extend(queues);
+    }
+
+    pub(super) fn take(&mut self) -> Option<Arc<str>> {
+        let later = (self.last.as_deref().map_or(Unbounded, Excluded), Unbounded);
+        let queue = Arc::clone(self.queues.range::<str, _>(later).next().or_else(|| self.queues.first())?);
+        self.queues.remove(&queue);
+        self.last = Some(Arc::clone(&queue));
+        Some(queue)
+    }
+
+    pub(super) fn remove(&mut self, queue: &str) {
+        self.queues.remove(queue);
+        self.deferred.remove(queue);
+    }
+
+    pub(super) fn defer(&mut self, queue: Arc<str>) {
+        self.deferred.insert(queue);
+    }
+
+    /// Brings the deferred ones back; whether there were any.
+    pub(super) fn resume(&mut self) -> bool {
+        let deferred = std::mem::take(&mut self.deferred);
+        let has_any = !deferred.is_empty();
+        self.add_all(deferred);
+        has_any
+    }
+}
+
+/// Lists the lite topics of a parent for a wildcard group, outside of the broker's turn: there may be a million.
+#[derive(Debug)]
+pub(super) struct Listing {
+    pub(super) term: u64,
+    pub(super) wildcard: TopicGroup,
+}
+
+impl Scan for Listing {
+    fn read(&self, view: &View, patience: Patience) -> Result<Event, ReadError> {
+        if patience == Patience::CachedOnly {
+            return Err(ReadError::WouldBlock);
+        }
+        let queues = view.lite_queues(lite::parent_of_prefix(&self.wildcard.topic)).into_iter().collect();
+        Ok(What::Listed(self.term, self.wildcard.clone(), queues).into())
+    }
+
+    fn failed(&self, reason: String) -> Event {
+        tracing::error!(reason, group = %self.wildcard.group, "lite topics were not listed; run mqadmin triggerLiteDispatch to deliver their older messages");
+        What::Listed(self.term, self.wildcard.clone(), Queues::new()).into()
+    }
+}

@@ -1,0 +1,320 @@
+//! Consumer groups and their settings (Java: `SubscriptionGroupManager`, `subscriptionGroup.json`).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::table::{History, Table};
+use super::undo_log::Step;
+use crate::protocol::body::data_version::DataVersion;
+use crate::protocol::body::group::{SubscriptionGroupConfig, SubscriptionGroupTable};
+use crate::protocol::ids::Millis;
+use crate::protocol::json;
+use crate::protocol::sys_flag::perm;
+use crate::protocol::topic_name;
+
+/// Groups per broker; names come from the network.
+pub const GROUPS_MAX: usize = 200_000;
+
+/// The groups that are there without being created (`SubscriptionGroupManager.init`).
+const SYSTEM_GROUPS: [&str; 6] = [
+    "TOOLS_CONSUMER",
+    "FILTERSRV_CONSUMER",
+    "SELF_TEST_C_GROUP",
+    "CID_ONS-HTTP-PROXY",
+    "CID_ONSAPI_PULL",
+    "CID_ONSAPI_PERMISSION",
+];
+
+/// All groups of a broker.
+#[derive(Debug, Default)]
+pub struct Groups {
+    table: BTreeMap<Arc<str>, Arc<SubscriptionGroupConfig>>,
+    /// Topics a group may not read, kept as Java keeps them: group -> topic -> bits.
+    forbidden: BTreeMap<String, BTreeMap<String, i32>>,
+    history: History<GroupEntry>,
+}
+
+/// All that a table holds of a group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupEntry {
+    /// Its settings.
+    pub config: Arc<SubscriptionGroupConfig>,
+    /// Topics it may not read, with Java's bits.
+    pub forbidden: BTreeMap<String, i32>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct GroupsFile {
+    #[serde(default)]
+    data_version: DataVersion,
+    #[serde(default)]
+    forbidden_table: BTreeMap<String, BTreeMap<String, i32>>,
+    subscription_group_table: BTreeMap<String, SubscriptionGroupConfig>,
+}
+
+impl Groups {
+    /// Whether `subscriptionGroup.json` can be read.
+    ///
+    /// # Errors
+    /// When it is not such JSON.
+    pub fn check(content: &[u8]) -> Result<(), json::JsonError> {
+        json::from_java::<GroupsFile>(content).map(drop)
+    }
+
+    /// Reads `subscriptionGroup.json` as Java or we wrote it.
+    ///
+    /// # Errors
+    /// When it is not such JSON.
+    pub fn load(content: Option<&[u8]>, now: Millis) -> Result<Groups, json::JsonError> {
+        let file: GroupsFile = content.map(json::from_java).transpose()?.unwrap_or_default();
+        let mut groups =
+            Groups { history: History::of(file.data_version), forbidden: file.forbidden_table, ..Groups::default() };
+        for (name, mut group) in file.subscription_group_table {
+            group.group_name.clone_from(&name);
+            groups.table.insert(name.into(), Arc::new(group));
+        }
+        for name in SYSTEM_GROUPS {
+            if !groups.table.contains_key(name) {
+                let broadcast = name.starts_with("CID_ONS");
+                groups.put(
+                    now,
+                    SubscriptionGroupConfig {
+                        consume_broadcast_enable: broadcast
+                            || SubscriptionGroupConfig::default().consume_broadcast_enable,
+                        ..named(name)
+                    },
+                );
+            }
+        }
+        Ok(groups)
+    }
+
+    /// The table as GET_ALL_SUBSCRIPTIONGROUP_CONFIG (201) answers it, without the changes that are not committed yet.
+    #[must_use]
+    pub fn to_table(&self) -> SubscriptionGroupTable {
+        let mut table = SubscriptionGroupTable {
+            data_version: self.history.version,
+            forbidden_table: self.forbidden.clone(),
+            subscription_group_table: self.plain_table(),
+        };
+        for Step { name, before, .. } in self.history.journal.unsettled() {
+            let name = name.to_string();
+            table.forbidden_table.remove(&name);
+            match before {
+                Some(GroupEntry { config, forbidden }) => {
+                    if !forbidden.is_empty() {
+                        table.forbidden_table.insert(name.clone(), forbidden.clone());
+                    }
+                    table.subscription_group_table.insert(name, (**config).clone());
+                }
+                None => drop(table.subscription_group_table.remove(&name)),
+            }
+        }
+        table
+    }
+
+    fn plain_table(&self) -> BTreeMap<String, SubscriptionGroupConfig> {
+        self.table.iter().map(|(name, group)| (name.to_string(), (**group).clone())).collect()
+    }
+
+    /// A group with its interned name.
+    #[must_use]
+    pub fn get(&self, name: &str) -> Option<(&Arc<str>, &Arc<SubscriptionGroupConfig>)> {
+        self.table.get_key_value(name)
+    }
+
+    /// A group, created with default settings when that is allowed (`findSubscriptionGroupConfig`).
+    pub fn find_or_create(
+        &mut self,
+        now: Millis,
+        name: &str,
+        auto_create: bool,
+    ) -> Option<(Arc<str>, Arc<SubscriptionGroupConfig>)> {
+        if !self.table.contains_key(name) {
+            let allowed = auto_create || name.starts_with(topic_name::SYSTEM_GROUP_PREFIX);
+            if !allowed || topic_name::check_group(name).is_err() || self.table.len() >= GROUPS_MAX {
+                return None;
+            }
+            self.put(now, named(name));
+        }
+        self.get(name).map(|(name, group)| (Arc::clone(name), Arc::clone(group)))
+    }
+
+    /// A group as [`Groups::find_or_create`] gives it, but the table stays as it is: for slaves, whose table is their master's.
+    #[must_use]
+    pub fn find_or_default(&self, name: &str, auto_create: bool) -> Option<(Arc<str>, Arc<SubscriptionGroupConfig>)> {
+        if let Some((name, group)) = self.get(name) {
+            return Some((Arc::clone(name), Arc::clone(group)));
+        }
+        let allowed = auto_create || name.starts_with(topic_name::SYSTEM_GROUP_PREFIX);
+        let usable = allowed && topic_name::check_group(name).is_ok();
+        usable.then(|| (name.into(), Arc::new(named(name))))
+    }
+
+    /// Takes the table of the master over and returns the groups that are there no more. A table without groups, which no
+    /// broker has, changes nothing.
+    pub fn adopt(&mut self, master: SubscriptionGroupTable) -> Vec<Arc<str>> {
+        let SubscriptionGroupTable { data_version, forbidden_table, subscription_group_table } = master;
+        if subscription_group_table.is_empty() {
+            return Vec::new();
+        }
+        let gone = self.table.keys().filter(|name| !subscription_group_table.contains_key(&***name)).cloned().collect();
+        let named = |(name, mut group): (String, SubscriptionGroupConfig)| {
+            group.group_name.clone_from(&name);
+            (Arc::from(name), Arc::new(group))
+        };
+        self.table = subscription_group_table.into_iter().map(named).collect();
+        self.forbidden = forbidden_table;
+        self.history.version = data_version;
+        self.history.changes.mark();
+        gone
+    }
+
+    /// Takes over what a slave has of a newer version of this table: this master has lost it. Nothing is deleted. Returns how many groups differ.
+    pub fn raise(&mut self, slave: SubscriptionGroupTable) -> usize {
+        let SubscriptionGroupTable { data_version, forbidden_table, subscription_group_table } = slave;
+        let insert = |name, group| self.table.insert(name, group);
+        let raised =
+            self.history.raise((data_version, subscription_group_table), |group| &mut group.group_name, insert);
+        if raised.is_some() {
+            self.forbidden.extend(forbidden_table);
+        }
+        raised.unwrap_or(0)
+    }
+
+    /// Whether there is one besides those that every broker has.
+    #[must_use]
+    pub fn has_own(&self) -> bool {
+        self.table.keys().any(|name| !SYSTEM_GROUPS.contains(&&**name))
+    }
+
+    /// Creates or replaces a group.
+    pub fn put(&mut self, now: Millis, group: SubscriptionGroupConfig) {
+        let is_known = self.table.get(group.group_name.as_str()).is_some_and(|old| **old == group);
+        if is_known && !self.history.journal.is_kept() {
+            return;
+        }
+        let name: Arc<str> = group.group_name.as_str().into();
+        let before = self.entry(&name);
+        self.table.insert(Arc::clone(&name), Arc::new(group));
+        self.begin(name, before);
+        if !is_known {
+            self.changed(now);
+        }
+    }
+
+    /// Deletes a group; `false` when there is none.
+    pub fn remove(&mut self, now: Millis, name: &str) -> bool {
+        let before = self.entry(name);
+        let removed = self.table.remove(name).is_some();
+        if removed {
+            self.forbidden.remove(name);
+        }
+        self.begin(name.into(), before);
+        if removed {
+            self.changed(now);
+        }
+        removed
+    }
+
+    /// Whether an operator has forbidden the group to read the topic (the read bit, Java: `PermName.INDEX_PERM_READ`).
+    #[must_use]
+    pub fn is_reading_forbidden(&self, group: &str, topic: &str) -> bool {
+        self.forbidden.get(group).and_then(|topics| topics.get(topic)).is_some_and(|bits| perm::is_readable(*bits))
+    }
+
+    /// Forbids a group to read a topic, or allows it again.
+    pub fn forbid_reading(&mut self, now: Millis, group: &str, topic: &str, forbidden: bool) {
+        let is_known = self.is_reading_forbidden(group, topic) == forbidden;
+        if is_known && !self.history.journal.is_kept() {
+            return;
+        }
+        let before = self.entry(group);
+        let topics = self.forbidden.entry(group.to_owned()).or_default();
+        let bits = topics.get(topic).copied().unwrap_or(0);
+        match if forbidden { bits | perm::READ } else { bits & !perm::READ } {
+            0 => topics.remove(topic),
+            bits => topics.insert(topic.to_owned(), bits),
+        };
+        if topics.is_empty() {
+            self.forbidden.remove(group);
+        }
+        self.begin(group.into(), before);
+        if !is_known {
+            self.changed(now);
+        }
+    }
+
+    /// All groups by name.
+    pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<SubscriptionGroupConfig>)> {
+        self.table.iter()
+    }
+
+    /// How many there are.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.table.len()
+    }
+
+    /// Whether there is none (there never is: system groups are always there).
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.table.is_empty()
+    }
+
+    fn entry(&self, name: &str) -> Option<GroupEntry> {
+        let config = Arc::clone(self.table.get(name)?);
+        Some(GroupEntry { config, forbidden: self.forbidden.get(name).cloned().unwrap_or_default() })
+    }
+
+    fn begin(&mut self, name: Arc<str>, before: Option<GroupEntry>) {
+        if self.history.journal.is_kept() {
+            let after = self.entry(&name);
+            self.history.journal.begin(Step { name, before, after });
+        }
+    }
+}
+
+impl Table for Groups {
+    type Entry = GroupEntry;
+
+    fn history(&self) -> &History<GroupEntry> {
+        &self.history
+    }
+
+    fn history_mut(&mut self) -> &mut History<GroupEntry> {
+        &mut self.history
+    }
+
+    fn changed(&mut self, now: Millis) {
+        self.history.version.next(now, self.history.version.state_version);
+        self.history.changes.mark_if(!self.history.journal.is_kept());
+    }
+
+    fn to_json(&self) -> Vec<u8> {
+        let SubscriptionGroupTable { data_version, forbidden_table, subscription_group_table } = self.to_table();
+        json::to_java(&GroupsFile { data_version, forbidden_table, subscription_group_table })
+    }
+
+    fn set(&mut self, name: &str, group: Option<GroupEntry>) -> (Arc<str>, Option<GroupEntry>) {
+        let (name, before): (Arc<str>, _) = (name.into(), self.entry(name));
+        self.forbidden.remove(&*name);
+        match group {
+            Some(GroupEntry { config, forbidden }) => {
+                if !forbidden.is_empty() {
+                    self.forbidden.insert(name.to_string(), forbidden);
+                }
+                self.table.insert(Arc::clone(&name), config);
+            }
+            None => drop(self.table.remove(&name)),
+        }
+        (name, before)
+    }
+}
+
+fn named(name: &str) -> SubscriptionGroupConfig {
+    SubscriptionGroupConfig { group_name: name.to_owned(), ..SubscriptionGroupConfig::default() }
+}

@@ -1,0 +1,215 @@
+//! Consumer groups: 200, 201, 207, 225, 308, 314, 352, 353 (Java: `AdminBrokerProcessor`, `SubscriptionGroupManager`).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::broker::clients::Clients;
+use crate::broker::engine::action::{Action, ConfigFile};
+use crate::broker::engine::consumption::Consumption;
+use crate::broker::engine::context::Turn;
+use crate::broker::engine::core::Core;
+use crate::broker::error::Error;
+use crate::broker::lite;
+use crate::broker::metadata::Catalogue;
+use crate::broker::metadata::groups::GROUPS_MAX;
+use crate::broker::offsets::TopicGroup;
+use crate::broker::offsets::reset_plan::ResetTarget;
+use crate::broker::responses::Answer;
+use crate::broker::retry::handler::admin::RetryTopics;
+use crate::protocol::body::group::{
+    GroupForbidden, SubscriptionGroupConfig, SubscriptionGroupList, SubscriptionGroupTable,
+};
+use crate::protocol::body::progress::CorrectionOffsets;
+use crate::protocol::command::Command;
+use crate::protocol::headers::group_admin::{
+    AllGroupConfigRequest, AllGroupConfigResponse, CloneGroupOffsetRequest, CorrectionOffsetRequest,
+    DeleteGroupRequest, GroupForbiddenRequest, GroupRequest,
+};
+use crate::protocol::ids::QueueId;
+use crate::protocol::topic_name;
+
+use super::topics::{QUEUES_MAX, page, remove_topics};
+use crate::broker::metadata::attributes::alter_group;
+use crate::broker::requests::body::body;
+use crate::broker::requests::{ok, ok_json};
+
+/// UPDATE_AND_CREATE_SUBSCRIPTIONGROUP.
+pub(crate) fn update_group(catalogue: &mut Catalogue, turn: &Turn, command: &Command) -> Result<Answer, Error> {
+    put_groups(catalogue, turn, vec![body(command)?])
+}
+
+/// UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST: all of them or none.
+pub(crate) fn update_groups(catalogue: &mut Catalogue, turn: &Turn, command: &Command) -> Result<Answer, Error> {
+    let list: SubscriptionGroupList = body(command)?;
+    put_groups(catalogue, turn, list.group_config_list)
+}
+
+fn put_groups(
+    catalogue: &mut Catalogue,
+    turn: &Turn,
+    mut groups: Vec<SubscriptionGroupConfig>,
+) -> Result<Answer, Error> {
+    for group in &mut groups {
+        check_group(group)?;
+        let current = catalogue.groups.get(&group.group_name).map(|(_, known)| &known.attributes);
+        group.attributes = alter_group(current, &group.attributes)?;
+    }
+    let new = groups.iter().filter(|group| catalogue.groups.get(&group.group_name).is_none()).count();
+    if catalogue.groups.len() + new > GROUPS_MAX {
+        return Err(Error::TableFull { what: "groups", limit: GROUPS_MAX });
+    }
+    for group in groups {
+        catalogue.groups.put(turn.time.wall, group);
+    }
+    Ok(Answer::changed(ConfigFile::Groups, ok()))
+}
+
+fn check_group(group: &SubscriptionGroupConfig) -> Result<(), Error> {
+    let name = &group.group_name;
+    topic_name::check_group(name).map_err(|error| Error::InvalidParameter { reason: error.to_string() })?;
+    if !(0..=QUEUES_MAX).contains(&group.retry_queue_nums) {
+        let queues = group.retry_queue_nums;
+        let reason = format!("retryQueueNums of group {name} is {queues}, expected 0 to {QUEUES_MAX}");
+        return Err(Error::InvalidParameter { reason });
+    }
+    Ok(())
+}
+
+/// DELETE_SUBSCRIPTIONGROUP, with its offsets, messages in flight and retries when that is asked for.
+pub(crate) fn delete_group(core: &mut Core, command: &Command, actions: &mut Vec<Action>) -> Result<Answer, Error> {
+    let header = DeleteGroupRequest::decode(&command.ext)?;
+    let (group, now) = (header.group_name, core.turn.time.wall);
+    // As in Java: nobody would find the offsets of its many queues again.
+    let is_lite =
+        core.catalogue.groups.get(group).is_some_and(|(_, known)| known.attributes.contains_key("lite.bind.topic"));
+    lite::delete_group(core, group, actions);
+    let keeps_offsets = !header.clean_offset && !is_lite;
+    let retry_topics = RetryTopics::of(core).deleting_group(&group.into(), keeps_offsets);
+    remove_topics(core, now, retry_topics, actions);
+    if core.catalogue.groups.remove(now, group) {
+        tracing::info!(broker = %core.turn.identity, group, clean_offset = header.clean_offset, "group deleted");
+    }
+    if !keeps_offsets {
+        core.consumption.offsets.remove_group(now, group);
+    }
+    core.clients.consumers.forget(group);
+    core.stats.remove_group(group);
+    Ok(Answer::changed(ConfigFile::Groups, ok()))
+}
+
+/// GET_ALL_SUBSCRIPTIONGROUP_CONFIG: everything, or a page for clients that ask for pages.
+pub(crate) fn all_groups(catalogue: &Catalogue, command: &Command) -> Result<Command, Error> {
+    let header = AllGroupConfigRequest::decode(&command.ext)?;
+    let mut table = catalogue.groups.to_table();
+    let known = table.subscription_group_table.len();
+    let page = page(table.data_version, known, header.data_version, header.group_seq, header.max_group_num);
+    if page.size != usize::MAX {
+        let groups = std::mem::take(&mut table.subscription_group_table);
+        table.subscription_group_table = groups.into_iter().skip(page.first).take(page.size).collect();
+        let SubscriptionGroupTable { forbidden_table, subscription_group_table, .. } = &mut table;
+        forbidden_table.retain(|group, _| subscription_group_table.contains_key(group));
+    }
+    let mut answer = ok_json(&table);
+    let total = i32::try_from(known).unwrap_or(i32::MAX);
+    AllGroupConfigResponse { total_group_num: Some(total) }.encode(&mut answer.ext);
+    Ok(answer)
+}
+
+/// GET_SUBSCRIPTIONGROUP_CONFIG. Unlike Java's, this question does not create the group.
+pub(crate) fn group_config(catalogue: &Catalogue, command: &Command) -> Result<Command, Error> {
+    let group = GroupRequest::decode(&command.ext)?.group;
+    let (_, config) = catalogue.group(group)?;
+    Ok(ok_json(&**config))
+}
+
+/// UPDATE_AND_GET_GROUP_FORBIDDEN: takes a topic from a group, gives it back, or only tells.
+pub(crate) fn group_forbidden(catalogue: &mut Catalogue, turn: &Turn, command: &Command) -> Result<Answer, Error> {
+    let header = GroupForbiddenRequest::decode(&command.ext)?;
+    let (group, topic) = (header.group, header.topic);
+    if let Some(readable) = header.readable {
+        catalogue.group(group)?;
+        if !readable {
+            catalogue.topic(topic)?;
+        }
+        catalogue.groups.forbid_reading(turn.time.wall, group, topic, !readable);
+    }
+    let response = ok_json(&GroupForbidden {
+        group: group.to_owned(),
+        readable: !catalogue.groups.is_reading_forbidden(group, topic),
+        topic: topic.to_owned(),
+    });
+    Ok(Answer::changed(ConfigFile::Groups, response))
+}
+
+/// CLONE_GROUP_OFFSET: one topic or all of the group. (Java clones only the topic of the header.)
+pub(crate) fn clone_group_offset(
+    core: &mut Core,
+    command: &Command,
+    actions: &mut Vec<Action>,
+) -> Result<Answer, Error> {
+    let header = CloneGroupOffsetRequest::decode(&command.ext)?;
+    let (source, target) = (header.src_group, header.dest_group);
+    topic_name::check_group(target).map_err(|_| Error::GroupIllegal { group: target.to_owned() })?;
+    let topics: Vec<Arc<str>> = match header.topic.filter(|topic| !topic.trim().is_empty()) {
+        Some(topic) => vec![topic.into()],
+        // The target does not read the source's retries. If it shares a retry topic, it would skip its own.
+        None => {
+            core.consumption.offsets.topics_of(source).filter(|topic| !topic_name::is_retry(topic)).cloned().collect()
+        }
+    };
+    for topic in topics {
+        let from = TopicGroup { topic: Arc::clone(&topic), group: source.into() };
+        let consumed = header.offline || may_consume(&core.clients, source, &topic);
+        if !consumed || source == target || !core.consumption.offsets.has(&from) {
+            continue;
+        }
+        let Some(queues) = core.catalogue.topics.get(&topic).map(|(_, topic)| topic.read_queue_nums) else { continue };
+        let offset_in = |id| {
+            core.consumption.offsets.committed(&from, id).unwrap_or_else(|| core.turn.view.queue_range(&topic, id).max)
+        };
+        let offsets: Vec<_> = (0..queues).map(QueueId).map(|id| (id, offset_in(id))).collect();
+        let pair = TopicGroup { topic, group: target.into() };
+        RetryTopics::of(core).moving_group(&pair, ResetTarget::Offsets, &offsets);
+        core.consumption.offsets.clone_group(core.turn.time.wall, &pair.topic, source, target);
+    }
+    core.pops.offsets_replaced();
+    if source != target {
+        lite::clone_offsets(core, &header, actions);
+    }
+    Ok(Answer::changed(ConfigFile::offsets(&core.turn.config.store), ok()))
+}
+
+/// Whether a group that is online subscribes to the topic; a group that is not may have consumed anything.
+pub(crate) fn may_consume(clients: &Clients, group: &str, topic: &str) -> bool {
+    let subscriptions = clients.consumers.get(group).map(|group| &group.subscriptions);
+    subscriptions.is_none_or(|known| known.is_empty() || known.contains_key(topic))
+}
+
+/// QUERY_CORRECTION_OFFSET: per queue the smallest offset of all groups but the filtered ones, and no limit where the
+/// compared group is behind it. (Java deletes the offsets of the filtered groups while it looks.)
+pub(crate) fn correction_offsets(consumption: &Consumption, turn: &Turn, command: &Command) -> Result<Command, Error> {
+    let header = CorrectionOffsetRequest::decode(&command.ext)?;
+    let filtered: Vec<&str> = header.filter_groups.unwrap_or_default().split(',').collect();
+    let mut smallest: BTreeMap<i32, i64> = BTreeMap::new();
+    let of_topic = || consumption.offsets.iter().filter(|(key, _)| &*key.topic == header.topic);
+    for (key, queues) in of_topic() {
+        if filtered.contains(&&*key.group) {
+            continue;
+        }
+        for (queue, offset) in queues {
+            if *offset >= turn.view.queue_range(header.topic, *queue).min {
+                let known = smallest.entry(queue.0).or_insert(offset.0);
+                *known = offset.0.min(*known);
+            }
+        }
+    }
+    let compared = of_topic().filter(|(key, _)| &*key.group == header.compare_group);
+    for (queue, offset) in compared.flat_map(|(_, queues)| queues) {
+        if let Some(known) = smallest.get_mut(&queue.0)
+            && *known > offset.0
+        {
+            *known = i64::MAX;
+        }
+    }
+    Ok(ok_json(&CorrectionOffsets { correction_offsets: smallest }))
+}

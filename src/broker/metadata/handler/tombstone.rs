@@ -1,0 +1,52 @@
+//! Deleting a topic appends a tombstone, which cancels the topic's timers, delayed messages and open transactions (`store/consume_queue/tombstones.rs`).
+//!
+//! A DLedger leader appends it together with the change of the table (`raft/tables.rs`). Any other master appends it here. The response waits until it is on
+//! disk and replicated (`pop/admin_answers.rs`).
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use smallvec::smallvec;
+
+use crate::broker::engine::action::{Action, AfterAppend, ConfigFile, RequestId};
+use crate::broker::engine::context::Turn;
+use crate::broker::error::Error;
+use crate::broker::ha::dledger::metadata_record::system_message;
+use crate::broker::metadata::Catalogue;
+use crate::broker::responses::{Answer, ok};
+use crate::protocol::topic_name;
+use crate::store::{Append, Appended, NewMessage};
+
+/// The tombstone of a topic; none for a name that no message can be sent to.
+pub(crate) fn message(turn: &Turn, topic: &str) -> Option<NewMessage> {
+    topic_name::check_topic(topic).ok()?;
+    let body = Bytes::copy_from_slice(topic.as_bytes());
+    Some(system_message(topic_name::TOPIC_TOMBSTONES, turn.time.wall, turn.store_host(), String::new(), body))
+}
+
+/// The append of a tombstone, after which `to` gets the response to its deletion.
+pub(crate) fn append(catalogue: &mut Catalogue, turn: &Turn, to: RequestId, topic: &str) -> Option<Action> {
+    let messages = Append { messages: smallvec![message(turn, topic)?] };
+    let topic: Arc<str> = topic.into();
+    catalogue.tombstones.begin(turn, Arc::clone(&topic));
+    Some(Action::Append { messages, then: AfterAppend::Tombstone { to, topic } })
+}
+
+/// The response to a deletion whose tombstone is in the log, or not.
+pub(crate) fn appended(
+    catalogue: &mut Catalogue,
+    turn: &Turn,
+    topic: Arc<str>,
+    result: Result<Appended, Error>,
+) -> Answer {
+    let end = result.as_ref().map_or_else(|_| turn.view.log_range().1, |appended| appended.end);
+    catalogue.tombstones.appended(Arc::clone(&topic), end);
+    if let Err(error) = result {
+        let reason = format!(
+            "topic {topic} is deleted, but its timers, delayed messages and open transactions are not; delete it again: {error}"
+        );
+        tracing::warn!(broker = %turn.identity, reason, "tombstone not stored");
+        return Error::Failed { reason }.to_response().into();
+    }
+    Answer::changed(ConfigFile::Topics, ok())
+}

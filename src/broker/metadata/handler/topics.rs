@@ -1,0 +1,270 @@
+//! Topics: 17, 18, 21, 215, 300, 305, 343, 345, 351 (Java: `AdminBrokerProcessor`, `TopicConfigManager`).
+
+use std::sync::Arc;
+
+use crate::broker::clients::Clients;
+use crate::broker::engine::action::{Action, ConfigFile, RequestId};
+use crate::broker::engine::consumption::Consumption;
+use crate::broker::engine::context::Turn;
+use crate::broker::engine::core::Core;
+use crate::broker::error::Error;
+use crate::broker::lite;
+use crate::broker::metadata::Catalogue;
+use crate::broker::metadata::handler::tombstone;
+use crate::broker::metadata::topics::TOPICS_MAX;
+use crate::broker::pull::handler::nothing_new;
+use crate::broker::requests::Outcome;
+use crate::broker::responses::Answer;
+use crate::broker::retry::handler::admin::RetryTopics;
+use crate::protocol::body::data_version::DataVersion;
+use crate::protocol::body::group::{GroupList, QuerySubscription};
+use crate::protocol::body::topic::{
+    TopicConfig, TopicConfigAndDetail, TopicConfigAndMapping, TopicConfigList, TopicFilterType, TopicList,
+};
+use crate::protocol::command::Command;
+use crate::protocol::headers::group_admin::{GroupRequest, QuerySubscriptionRequest};
+use crate::protocol::headers::topic_admin::{
+    AllTopicConfigRequest, AllTopicConfigResponse, CreateTopicRequest, TopicConfigRequest, TopicRequest,
+};
+use crate::protocol::ids::Millis;
+use crate::protocol::json;
+use crate::protocol::sys_flag::perm;
+use crate::protocol::topic_name;
+
+use crate::broker::metadata::attributes::{alter, parse};
+use crate::broker::metadata::lookup::TOPICS_FULL;
+use crate::broker::requests::body::body;
+use crate::broker::requests::{ok, ok_json};
+
+/// Queues of one topic; Java takes any number, and loops over all of them in many requests.
+pub const QUEUES_MAX: i32 = 65_536;
+
+/// Topics or groups of one page of 21 and 201 (Java: `splitMetadataSize`); an answer must fit into one frame.
+pub(super) const PAGE_MAX: usize = 2_000;
+
+impl Core {
+    /// DELETE_TOPIC_IN_BROKER: the topic, its queues, what groups have consumed of it, its statistics. A topic that is not in
+    /// the table may still have queues, so it is deleted as well, as in Java.
+    pub(crate) fn delete_topic(
+        &mut self,
+        now: Millis,
+        to: RequestId,
+        command: &Command,
+        actions: &mut Vec<Action>,
+    ) -> Result<Outcome, Error> {
+        let name = TopicRequest::decode(&command.ext)?.topic;
+        if name.trim().is_empty() {
+            return Err(Error::InvalidParameter { reason: "The specified topic is blank.".to_owned() });
+        }
+        check_no_system_topic(&self.catalogue, name)?;
+        self.catalogue.check_open(&self.turn, name)?;
+        lite::delete_parent(self, name, actions);
+        let topics = RetryTopics::of(self).deleting_topic(&name.into());
+        let needs_tombstone = self.leadership.log.member.is_none() && topics.iter().any(|topic| **topic == *name);
+        remove_topics(self, now, topics, actions);
+        if needs_tombstone && let Some(append) = tombstone::append(&mut self.catalogue, &self.turn, to, name) {
+            actions.push(append);
+            return Ok(Outcome::Later);
+        }
+        Ok(Answer::changed(ConfigFile::Topics, ok()).into())
+    }
+
+    /// What there is of a topic besides its place in the table goes.
+    pub(in crate::broker) fn forget_topic(&mut self, now: Millis, topic: Arc<str>, actions: &mut Vec<Action>) {
+        self.consumption.offsets.remove_topic(now, &topic);
+        self.forget_settings(&topic, actions);
+        actions.push(Action::DeleteTopic { topic });
+    }
+
+    /// Whatever there is of it but its queues, and what groups have consumed of them.
+    pub(in crate::broker) fn forget_settings(&mut self, topic: &Arc<str>, actions: &mut Vec<Action>) {
+        self.stats.remove_topic(topic);
+        self.transactions.reset_counts(topic);
+        self.pops.topic_gone(topic);
+        self.lite.forget_topic(topic);
+        for pull in self.consumption.pending_pulls.release_all(Some(topic)) {
+            actions.push(Action::Reply { to: pull.to, response: nothing_new(&self.turn, &pull) });
+        }
+    }
+}
+
+/// Deletes topics with their queues and offsets.
+pub(super) fn remove_topics(core: &mut Core, now: Millis, topics: Vec<Arc<str>>, actions: &mut Vec<Action>) {
+    for topic in topics {
+        core.catalogue.topics.remove(now, &topic);
+        // In a DLedger group its queues and offsets go when that is committed.
+        if core.leadership.log.member.is_none() {
+            tracing::info!(broker = %core.turn.identity, %topic, "topic deleted");
+            core.forget_topic(now, topic, actions);
+        }
+    }
+}
+
+/// UPDATE_AND_CREATE_TOPIC.
+pub(crate) fn update_topic(catalogue: &mut Catalogue, turn: &Turn, command: &Command) -> Result<Answer, Error> {
+    let header = CreateTopicRequest::decode(&command.ext)?;
+    let filter = header.topic_filter_type;
+    let topic_filter_type = TopicFilterType::from_name(filter).ok_or_else(|| Error::InvalidParameter {
+        reason: format!("topicFilterType is {filter:?}, expected SINGLE_TAG or MULTI_TAG"),
+    })?;
+    let wanted = TopicConfig {
+        attributes: parse(header.attributes.unwrap_or_default())?,
+        order: header.order,
+        perm: header.perm,
+        read_queue_nums: header.read_queue_nums,
+        topic_filter_type,
+        topic_name: header.topic.to_owned(),
+        topic_sys_flag: header.topic_sys_flag.unwrap_or(0),
+        write_queue_nums: header.write_queue_nums,
+    };
+    let topic = checked_topic(catalogue, turn, wanted)?;
+    room_for_topics(catalogue, [&topic])?;
+    catalogue.topics.put(turn.time.wall, topic);
+    Ok(Answer::changed(ConfigFile::Topics, ok()))
+}
+
+/// UPDATE_AND_CREATE_TOPIC_LIST: all of them or none. Java stops with success at the first one that is there already.
+pub(crate) fn update_topics(catalogue: &mut Catalogue, turn: &Turn, command: &Command) -> Result<Answer, Error> {
+    let list: TopicConfigList = body(command)?;
+    let topics: Result<Vec<_>, Error> =
+        list.topic_config_list.into_iter().map(|topic| checked_topic(catalogue, turn, topic)).collect();
+    let topics = topics?;
+    room_for_topics(catalogue, &topics)?;
+    for topic in topics {
+        catalogue.topics.put(turn.time.wall, topic);
+    }
+    Ok(Answer::changed(ConfigFile::Topics, ok()))
+}
+
+/// The topic as it will stand in the table; its attributes come as changes (`+name`, `-name`).
+fn checked_topic(catalogue: &Catalogue, turn: &Turn, mut topic: TopicConfig) -> Result<TopicConfig, Error> {
+    let name = topic.topic_name.as_str();
+    topic_name::check_topic(name).map_err(|error| Error::TopicIllegal { reason: error.to_string() })?;
+    check_no_system_topic(catalogue, name)?;
+    catalogue.check_open(turn, name)?;
+    for (what, queues) in [("readQueueNums", topic.read_queue_nums), ("writeQueueNums", topic.write_queue_nums)] {
+        if !(0..=QUEUES_MAX).contains(&queues) {
+            return Err(Error::InvalidParameter {
+                reason: format!("{what} of topic {name} is {queues}, expected 0 to {QUEUES_MAX}"),
+            });
+        }
+    }
+    if !perm::is_valid(topic.perm) {
+        let reason = format!("perm of topic {name} is {}, expected a sum of 4 read, 2 write, 1 inherit", topic.perm);
+        return Err(Error::InvalidParameter { reason });
+    }
+    if !turn.config.requests.mixed_topics && topic.attributes.get("+message.type").is_some_and(|kind| kind == "MIXED") {
+        let reason = "message.type=MIXED is not supported by this broker without enableMixedMessageType".to_owned();
+        return Err(Error::InvalidParameter { reason });
+    }
+    let current = catalogue.topics.get(name).map(|(_, known)| &known.attributes);
+    topic.attributes = alter(current, &topic.attributes)?;
+    Ok(topic)
+}
+
+fn check_no_system_topic(catalogue: &Catalogue, topic: &str) -> Result<(), Error> {
+    if catalogue.is_system_topic(topic) {
+        return Err(Error::InvalidParameter { reason: format!("The topic[{topic}] is conflict with system topic.") });
+    }
+    Ok(())
+}
+
+fn room_for_topics<'t>(catalogue: &Catalogue, topics: impl IntoIterator<Item = &'t TopicConfig>) -> Result<(), Error> {
+    let new = topics.into_iter().filter(|topic| catalogue.topics.get(&topic.topic_name).is_none()).count();
+    if catalogue.topics.len() + new > TOPICS_MAX {
+        return Err(TOPICS_FULL);
+    }
+    Ok(())
+}
+
+/// GET_ALL_TOPIC_CONFIG: everything, or a page for clients that ask for pages.
+pub(crate) fn all_topics(catalogue: &Catalogue, command: &Command) -> Result<Command, Error> {
+    let header = AllTopicConfigRequest::decode(&command.ext)?;
+    let version = *catalogue.topics.version();
+    let topics = catalogue.topics.settled();
+    let known = topics.len();
+    let page = page(version, known, header.data_version, header.topic_seq, header.max_topic_num);
+    let topics = topics.into_iter().skip(page.first).take(page.size);
+    let mut answer = ok_json(&TopicConfigAndMapping {
+        data_version: version,
+        topic_config_table: topics.map(|(name, topic)| (name.to_string(), (**topic).clone())).collect(),
+        ..TopicConfigAndMapping::default()
+    });
+    let total = i32::try_from(known).unwrap_or(i32::MAX);
+    AllTopicConfigResponse { total_topic_num: Some(total) }.encode(&mut answer.ext);
+    Ok(answer)
+}
+
+/// GET_TOPIC_CONFIG.
+pub(crate) fn topic_config(catalogue: &Catalogue, command: &Command) -> Result<Command, Error> {
+    let header = TopicConfigRequest::decode(&command.ext)?;
+    let (_, config) = catalogue.topic(header.topic)?;
+    Ok(ok_json(&TopicConfigAndDetail { config: (**config).clone(), mapping_detail: None }))
+}
+
+/// GET_SYSTEM_TOPIC_LIST_FROM_BROKER.
+pub(crate) fn system_topic_list(catalogue: &Catalogue) -> Command {
+    let fixed = topic_name::system_topics().iter().map(|topic| (*topic).to_owned());
+    let own = catalogue.topics.system().iter().map(ToString::to_string);
+    ok_json(&TopicList { broker_addr: None, topic_list: fixed.chain(own).collect() })
+}
+
+/// QUERY_TOPIC_CONSUME_BY_WHO: groups that subscribe to the topic now or have consumed of it.
+pub(crate) fn groups_of_topic(
+    clients: &Clients,
+    consumption: &Consumption,
+    command: &Command,
+) -> Result<Command, Error> {
+    let topic = TopicRequest::decode(&command.ext)?.topic;
+    let groups = clients.consumers.groups_of(topic).chain(consumption.offsets.groups_of(topic));
+    Ok(ok_json(&GroupList { group_list: groups.map(ToString::to_string).collect() }))
+}
+
+/// QUERY_TOPICS_BY_CONSUMER: topics the group has consumed of.
+pub(crate) fn topics_of_group(consumption: &Consumption, turn: &Turn, command: &Command) -> Result<Command, Error> {
+    let group = GroupRequest::decode(&command.ext)?.group;
+    let topic_list = consumption.offsets.topics_of(group).map(ToString::to_string).collect();
+    Ok(ok_json(&TopicList { broker_addr: Some(turn.store_host().to_string()), topic_list }))
+}
+
+/// QUERY_SUBSCRIPTION_BY_CONSUMER.
+pub(crate) fn subscription_of_group(clients: &Clients, command: &Command) -> Result<Command, Error> {
+    let header = QuerySubscriptionRequest::decode(&command.ext)?;
+    let group = clients.consumers.get(header.group);
+    let subscription = header.topic.and_then(|topic| group?.subscriptions.get(topic));
+    Ok(ok_json(&QuerySubscription {
+        group: header.group.to_owned(),
+        subscription_data: subscription.cloned(),
+        topic: header.topic.map(str::to_owned),
+    }))
+}
+
+/// A part of a table.
+pub(crate) struct Page {
+    /// Entries before it.
+    pub(crate) first: usize,
+    /// Entries of it at most.
+    pub(crate) size: usize,
+}
+
+/// Which part of a table a client asks for: all of it when it does not know pages; from the start again when the table has
+/// changed since its first page (`TopicConfigManager.subTopicConfigTable`). A single last entry comes with the page before
+/// it: Java's client stops one short of the end.
+pub(crate) fn page(
+    version: DataVersion,
+    known: usize,
+    asked: Option<&str>,
+    first: Option<i32>,
+    size: Option<i32>,
+) -> Page {
+    if asked.is_none() && first.is_none() && size.is_none() {
+        return Page { first: 0, size: usize::MAX };
+    }
+    let same = asked
+        .and_then(|text| json::from_java::<DataVersion>(text.as_bytes()).ok())
+        .is_some_and(|asked| asked == version);
+    let first = first.filter(|_| same).and_then(|first| usize::try_from(first).ok()).unwrap_or(0);
+    let size = size.and_then(|size| usize::try_from(size).ok()).unwrap_or(PAGE_MAX).min(PAGE_MAX);
+    let size = if first + size + 1 == known { size + 1 } else { size };
+    Page { first, size }
+}

@@ -1,0 +1,251 @@
+//! How far consumer groups are behind (Java: `ConsumerLagCalculator`), beside the owner task: it says how far they have come, the store's view
+//! what there is.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::protocol::ids::{Millis, QueueId, QueueOffset};
+use crate::protocol::{lite, topic_name};
+use crate::store::{Patience, ReadError, View};
+
+use super::snapshot::{OTHERS, PAIRS_SHOWN_MAX};
+use crate::broker::offsets::{QueueOffsets, TopicGroup};
+use crate::broker::pop::inflight::InFlight;
+
+/// `rocketmq_consumer_lag_messages` and the series beside it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupLag {
+    /// `consumer_group`.
+    pub group: Arc<str>,
+    /// `topic`.
+    pub topic: Arc<str>,
+    /// `is_retry`: these are the messages that the group is to try again.
+    pub is_retry: bool,
+    /// `is_system`.
+    pub is_system: bool,
+    /// Messages not consumed.
+    pub lag_messages: i64,
+    /// Messages handed out and not consumed.
+    pub inflight_messages: i64,
+    /// Messages not handed out.
+    pub ready_messages: i64,
+    /// `rocketmq_consumer_lag_latency_milliseconds`: age of the oldest message not consumed, 0 when there is none; `None` while its
+    /// store time is being read.
+    pub lag_millis: Option<i64>,
+    /// `rocketmq_consumer_queueing_latency_milliseconds`: age of the oldest message not handed out, in the same way.
+    pub queueing_millis: Option<i64>,
+}
+
+impl GroupLag {
+    /// Adds the lag of another topic of the group.
+    pub(super) fn merge(&mut self, other: &GroupLag) {
+        self.lag_messages += other.lag_messages;
+        self.inflight_messages += other.inflight_messages;
+        self.ready_messages += other.ready_messages;
+        // An age that is not known yet hides none that is.
+        self.lag_millis = self.lag_millis.max(other.lag_millis);
+        self.queueing_millis = self.queueing_millis.max(other.queueing_millis);
+    }
+}
+
+/// How far a group has come in a topic.
+#[derive(Clone, Debug)]
+pub(crate) struct Consumed {
+    pub(crate) pair: TopicGroup,
+    pub(crate) is_system: bool,
+    /// It is a part of what the group has of a parent of lite topics.
+    pub(crate) is_lite: bool,
+    pub(crate) queues: i32,
+    pub(crate) committed: QueueOffsets,
+    pub(crate) handed_out: QueueOffsets,
+    /// Of queues that it pops, where an offset does not say what is acknowledged.
+    pub(crate) popped: BTreeMap<QueueId, InFlight>,
+    /// Where it is in queues of which it has committed nothing.
+    pub(crate) begin: Begin,
+}
+
+/// Where a group is in a queue of which it has committed nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Begin {
+    /// Where a new group begins: at the first message if nothing has expired.
+    Start,
+    /// It has what it was given, and keeps its offsets elsewhere.
+    HandedOut,
+    /// Nobody knows.
+    End,
+}
+
+impl Consumed {
+    /// What is left for the group. Without patience an age may be missing; the second value says so.
+    pub(crate) fn lag(&self, view: &View, now: Millis, patience: Patience) -> (GroupLag, bool) {
+        let TopicGroup { topic, group } = &self.pair;
+        let mut lag = GroupLag {
+            group: Arc::clone(group),
+            topic: lite::split(topic).map_or_else(|| Arc::clone(topic), |(parent, _)| parent.into()),
+            is_retry: topic_name::is_retry(topic),
+            is_system: self.is_system,
+            lag_messages: 0,
+            inflight_messages: 0,
+            ready_messages: 0,
+            lag_millis: Some(0),
+            queueing_millis: Some(0),
+        };
+        let mut is_cold = false;
+        for queue in (0..self.queues).map(QueueId) {
+            let range = view.queue_range(topic, queue);
+            let handed_out = self.handed_out.get(&queue).copied();
+            let begin = match self.begin {
+                Begin::Start if range.min.0 == 0 => range.min,
+                Begin::HandedOut => handed_out.unwrap_or(range.max),
+                Begin::Start | Begin::End => range.max,
+            };
+            let at = self.committed.get(&queue).copied().unwrap_or(begin).max(range.min).min(range.max);
+            let given = handed_out.unwrap_or(at).max(at).min(range.max);
+            let (at, given, in_flight) = self.popped.get(&queue).map_or((at, given, given - at), |popped| {
+                (popped.oldest, popped.next.max(range.min).min(range.max), popped.messages)
+            });
+            lag.lag_messages += range.max - given + in_flight;
+            lag.inflight_messages += in_flight;
+            lag.ready_messages += range.max - given;
+            let mut older = |age: &mut Option<i64>, first: QueueOffset| {
+                if first < range.max {
+                    match view.store_time(topic, queue, first, patience) {
+                        Ok(Some(stored)) => *age = age.map(|age| age.max(now.since(stored))),
+                        Err(ReadError::WouldBlock) => (*age, is_cold) = (None, true),
+                        // It was deleted just now, or is damaged: the other queues tell.
+                        Ok(None) | Err(ReadError::Failed(_)) => {}
+                    }
+                }
+            };
+            older(&mut lag.lag_millis, at);
+            older(&mut lag.queueing_millis, given);
+        }
+        (lag, is_cold)
+    }
+}
+
+/// Which pairs of topic and group have series of their own. One that has a place keeps it for as long as it is there.
+#[derive(Debug, Default)]
+pub(crate) struct Places {
+    taken: BTreeSet<TopicGroup>,
+    seen: BTreeSet<TopicGroup>,
+}
+
+/// The lags of one look at all groups.
+pub(crate) struct Lags<'a> {
+    places: &'a mut Places,
+    own: Vec<GroupLag>,
+    /// Of the other topics of a group, and of the other groups.
+    others: BTreeMap<Arc<str>, GroupLag>,
+}
+
+impl<'a> Lags<'a> {
+    pub(crate) fn new(places: &'a mut Places) -> Lags<'a> {
+        places.seen.clear();
+        Lags { places, own: Vec::new(), others: BTreeMap::new() }
+    }
+
+    /// Adds the lag of a pair. Places are for pairs with a lag first; `has_room` says that there are enough for all.
+    pub(crate) fn add(&mut self, lag: GroupLag, has_room: bool) {
+        let pair = TopicGroup { topic: Arc::clone(&lag.topic), group: Arc::clone(&lag.group) };
+        let Places { taken, seen } = &mut *self.places;
+        let is_wanted = has_room || lag.lag_messages > 0;
+        if taken.contains(&pair) || is_wanted && taken.len() < PAIRS_SHOWN_MAX {
+            taken.insert(pair.clone());
+            seen.insert(pair);
+            self.own.push(lag);
+            return;
+        }
+        let fits = self.others.len() < PAIRS_SHOWN_MAX || self.others.contains_key(&lag.group);
+        let others: Arc<str> = OTHERS.into();
+        let group = if fits { Arc::clone(&lag.group) } else { Arc::clone(&others) };
+        match self.others.get_mut(&group) {
+            Some(sum) => sum.merge(&lag),
+            None => {
+                let sum = GroupLag { topic: others, group: Arc::clone(&group), is_retry: false, ..lag };
+                self.others.insert(group, sum);
+            }
+        }
+    }
+
+    /// All of them; the places of pairs that are gone are free again.
+    pub(crate) fn finish(self) -> Vec<GroupLag> {
+        self.places.taken = std::mem::take(&mut self.places.seen);
+        self.own.into_iter().chain(self.others.into_values()).collect()
+    }
+}
+
+/// Where the lag of a pair stands: in series of its own, else in the sum of its group, else in that of the other groups.
+pub(super) fn place_of<'a>(lags: &'a mut [GroupLag], pair: &GroupLag) -> Option<&'a mut GroupLag> {
+    let places = [(&*pair.group, &*pair.topic), (&*pair.group, OTHERS), (OTHERS, OTHERS)];
+    let stands_at = |place| lags.iter().position(|lag| (&*lag.group, &*lag.topic) == place);
+    let found = places.into_iter().find_map(stands_at)?;
+    lags.get_mut(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lag(topic: usize, group: usize, messages: i64) -> GroupLag {
+        GroupLag {
+            group: format!("g{group}").into(),
+            topic: format!("t{topic}").into(),
+            is_retry: false,
+            is_system: false,
+            lag_messages: messages,
+            inflight_messages: 0,
+            ready_messages: messages,
+            lag_millis: Some(messages),
+            queueing_millis: None,
+        }
+    }
+
+    /// One look; the lags that have no series of their own.
+    fn look(places: &mut Places, all: impl Iterator<Item = GroupLag>) -> Vec<(String, i64, Option<i64>)> {
+        let mut lags = Lags::new(places);
+        all.for_each(|lag| lags.add(lag, false));
+        let others = lags.finish().into_iter().filter(|lag| &*lag.topic == OTHERS);
+        others.map(|lag| (lag.group.to_string(), lag.lag_messages, lag.lag_millis)).collect()
+    }
+
+    #[test]
+    fn what_has_no_series_of_its_own_is_in_the_sum_of_its_group() {
+        let mut places = Places::default();
+        let first = (0..PAIRS_SHOWN_MAX).map(|topic| lag(topic, 0, 1));
+        let more = [lag(PAIRS_SHOWN_MAX, 0, 4), lag(0, 1, 0), lag(1, 1, 7), lag(2, 1, 3)];
+        let sums = [("g0".to_owned(), 4, Some(4)), ("g1".to_owned(), 10, Some(7))];
+        assert_eq!(look(&mut places, first.chain(more.clone())), sums);
+        // Those that came first keep their places, whoever is there besides.
+        let rest = (1..PAIRS_SHOWN_MAX).map(|topic| lag(topic, 0, 0));
+        assert_eq!(look(&mut places, more.into_iter().chain(rest)), sums);
+        // The places of those that are gone are free at the next look.
+        let rest = || (2..PAIRS_SHOWN_MAX).map(|topic| lag(topic, 0, 0)).chain([lag(0, 1, 5), lag(1, 1, 6)]);
+        assert_eq!(look(&mut places, rest()), [("g1".to_owned(), 6, Some(6))]);
+        assert_eq!(look(&mut places, rest()), []);
+    }
+
+    #[test]
+    fn so_many_groups_have_a_sum_and_the_others_one_together() {
+        let mut places = Places::default();
+        let all = (0..2 * PAIRS_SHOWN_MAX + 3).map(|group| lag(0, group, 2));
+        let others = look(&mut places, all);
+        assert_eq!((others.len(), others.iter().map(|(_, messages, _)| messages).sum()), (PAIRS_SHOWN_MAX + 1, 4_006));
+        assert!(others.contains(&(OTHERS.to_owned(), 6, Some(2))));
+    }
+
+    #[test]
+    fn a_lag_is_found_where_it_was_added() {
+        let mut places = Places::default();
+        let mut lags = Lags::new(&mut places);
+        (0..2 * PAIRS_SHOWN_MAX + 3).for_each(|group| lags.add(lag(0, group, 2), false));
+        let mut lags = lags.finish();
+        let mut check = |group: usize, expected: (&str, &str)| {
+            let found = place_of(&mut lags, &lag(0, group, 0)).unwrap();
+            assert_eq!((&*found.group, &*found.topic), expected);
+        };
+        check(5, ("g5", "t0"));
+        check(PAIRS_SHOWN_MAX + 5, ("g2005", OTHERS));
+        check(2 * PAIRS_SHOWN_MAX + 2, (OTHERS, OTHERS));
+    }
+}

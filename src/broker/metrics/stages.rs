@@ -1,0 +1,121 @@
+//! How long the stages of a request take and how big batches are: plain numbers, counted by the actor and the pool, read by scrapes
+//! without asking the actor.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// Upper bounds of times in microseconds; one more bucket takes what is longer.
+pub const MICROS_BOUNDS: [u64; 9] = [20, 50, 200, 1_000, 5_000, 20_000, 100_000, 500_000, 2_000_000];
+
+/// Upper bounds of batches; the actor takes at most 512 requests at a time.
+pub const BATCH_BOUNDS: [u64; 9] = [1, 2, 4, 8, 16, 32, 64, 128, 256];
+
+/// Counts by upper bound.
+#[derive(Debug, Default)]
+pub struct Histogram {
+    counts: [AtomicU64; 10],
+    sum: AtomicU64,
+}
+
+/// The stages of one broker's requests.
+#[derive(Debug, Default)]
+pub struct Stages {
+    /// From the arrival of a request to the actor's taking it.
+    pub queue: Histogram,
+    /// One write of all appends of a batch.
+    pub append: Histogram,
+    /// One sync of the log, from its order to its end.
+    pub flush: Histogram,
+    /// One batch as a whole: decisions, write, dispatch, answers. Its sum is how long the actor was busy.
+    pub turn: Histogram,
+    /// Requests taken in one batch.
+    pub requests: Histogram,
+    /// Appends, each a message or a client's batch, written in one write.
+    pub appends: Histogram,
+    /// When the last batch began, in milliseconds of monotonic time.
+    began: AtomicU64,
+    /// Until when a write to the log may last before sends are refused, in milliseconds of monotonic time; 0 while none runs.
+    write_until: AtomicU64,
+}
+
+impl Stages {
+    /// A batch begins, if only an empty one: an idle broker has one a second.
+    pub(crate) fn begin(&self, now: Duration) {
+        self.began.store(millis(now), Ordering::Relaxed);
+    }
+
+    /// A write to the log begins, and should have ended by then.
+    pub(crate) fn write_begins(&self, until: Duration) {
+        self.write_until.store(millis(until).max(1), Ordering::Relaxed);
+    }
+
+    /// It has ended.
+    pub(crate) fn write_ends(&self) {
+        self.write_until.store(0, Ordering::Relaxed);
+    }
+
+    /// Whether a write to the log lasts too long (Java: `isOSPageCacheBusy`).
+    pub(crate) fn is_stuck(&self, now: Duration) -> bool {
+        let until = self.write_until.load(Ordering::Relaxed);
+        until != 0 && millis(now) >= until
+    }
+
+    /// For how long no batch has begun. More than a few seconds mean that its disk hangs.
+    #[must_use]
+    pub fn silent(&self, now: Duration) -> Duration {
+        Duration::from_millis(millis(now).saturating_sub(self.began.load(Ordering::Relaxed)))
+    }
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+impl Histogram {
+    fn record(&self, bounds: &[u64; 9], value: u64, sum: u64) {
+        let bucket = bounds.iter().position(|bound| value <= *bound).unwrap_or(bounds.len());
+        self.counts[bucket].fetch_add(1, Ordering::Relaxed);
+        self.sum.fetch_add(sum, Ordering::Relaxed);
+    }
+
+    pub(crate) fn time(&self, took: Duration) {
+        let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
+        self.record(&MICROS_BOUNDS, nanos / 1_000, nanos);
+    }
+
+    pub(crate) fn size(&self, size: usize) {
+        self.record(&BATCH_BOUNDS, size as u64, size as u64);
+    }
+
+    /// Counts by bucket, the one above all bounds last.
+    #[must_use]
+    pub fn counts(&self) -> [u64; 10] {
+        std::array::from_fn(|bucket| self.counts[bucket].load(Ordering::Relaxed))
+    }
+
+    /// Sum of all values; of times in nanoseconds, as most turns take a few microseconds.
+    #[must_use]
+    pub fn sum(&self) -> u64 {
+        self.sum.load(Ordering::Relaxed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(fill: impl FnOnce(&Histogram), counts: [u64; 10], sum: u64) {
+        let histogram = Histogram::default();
+        fill(&histogram);
+        assert_eq!((histogram.counts(), histogram.sum()), (counts, sum));
+    }
+
+    #[test]
+    fn a_value_on_the_bound_is_below_it() {
+        check(|sizes| sizes.size(1), [1, 0, 0, 0, 0, 0, 0, 0, 0, 0], 1);
+        check(|sizes| sizes.size(3), [0, 0, 1, 0, 0, 0, 0, 0, 0, 0], 3);
+        check(|sizes| sizes.size(512), [0, 0, 0, 0, 0, 0, 0, 0, 0, 1], 512);
+        check(|times| times.time(Duration::from_nanos(20_999)), [1, 0, 0, 0, 0, 0, 0, 0, 0, 0], 20_999);
+        check(|times| times.time(Duration::from_secs(3)), [0, 0, 0, 0, 0, 0, 0, 0, 0, 1], 3_000_000_000);
+    }
+}

@@ -1,0 +1,127 @@
+//! `consumerOffset.json`, and which of two such files counts.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{ConsumerOffsets, OffsetTable, TopicGroup, entries};
+use crate::broker::offsets::resets::Rewinds;
+use crate::protocol::body::data_version::DataVersion;
+use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
+use crate::protocol::{json, topic_name};
+
+/// The one queue of a light message queue's topic, as files write it.
+const LMQ_QUEUE: &str = "0";
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct OffsetsFile {
+    #[serde(default)]
+    data_version: DataVersion,
+    /// Java writes it also when it is empty: what is without it is another file's content.
+    offset_table: BTreeMap<String, BTreeMap<String, i64>>,
+    /// By topic and group only: such a topic has one queue.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    lmq_offset_table: BTreeMap<String, i64>,
+    /// Ours, in a DLedger group. Java and older releases pass it over and write the file without it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    log_position: Option<i64>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pull_offset_table: BTreeMap<String, BTreeMap<String, i64>>,
+    /// Ours as well, outside of such a group.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    rewinds: Option<BTreeMap<String, i64>>,
+}
+
+impl ConsumerOffsets {
+    /// Reads the file as Java or we wrote it.
+    ///
+    /// # Errors
+    /// When it is not such JSON.
+    pub fn from_json(content: &[u8]) -> Result<ConsumerOffsets, json::JsonError> {
+        let mut file: OffsetsFile = json::from_java(content)?;
+        let only_queue = |(key, offset): (String, i64)| (key, BTreeMap::from([(LMQ_QUEUE.to_owned(), offset)]));
+        file.offset_table.extend(file.lmq_offset_table.into_iter().map(only_queue));
+        Ok(ConsumerOffsets {
+            committed: table_from_file(file.offset_table),
+            pulled: table_from_file(file.pull_offset_table),
+            is_javas: file.rewinds.is_none(),
+            rewinds: Rewinds::from_file(file.rewinds.unwrap_or_default()),
+            version: file.data_version,
+            position: file.log_position.map(PhysicalOffset),
+            ..ConsumerOffsets::default()
+        })
+    }
+
+    /// How the file holds groups of light message queues.
+    pub fn sets_lmq_apart(&mut self, apart: bool) {
+        self.lmq_apart = apart;
+    }
+
+    /// The file's content.
+    #[must_use]
+    pub fn to_json(&self) -> Vec<u8> {
+        let mut offset_table = table_to_file(&self.committed);
+        let mut lmq_offset_table = BTreeMap::new();
+        if self.lmq_apart {
+            let is_lmq = |key: &str| key.split_once('@').is_some_and(|(_, group)| topic_name::is_lmq(group));
+            for (key, queues) in offset_table.extract_if(.., |key, _| is_lmq(key)) {
+                lmq_offset_table.extend(queues.get(LMQ_QUEUE).map(|offset| (key, *offset)));
+            }
+        }
+        json::to_java(&OffsetsFile {
+            data_version: self.version,
+            offset_table,
+            lmq_offset_table,
+            log_position: self.position.map(|position| position.0),
+            pull_offset_table: table_to_file(&self.pulled),
+            rewinds: self.position.is_none().then(|| self.rewinds.to_file()),
+        })
+    }
+
+    /// Whether this is the younger one of two tables that a broker has written. Their versions say so, but for the last
+    /// commits, which move groups forward.
+    #[must_use]
+    pub fn is_younger_than(&self, other: &ConsumerOffsets) -> bool {
+        // Java counts from 0 again in a new file.
+        let version = |table: &ConsumerOffsets| (table.version.timestamp, table.version.counter);
+        let further = |(key, queue): (TopicGroup, QueueId)| {
+            let offset = |table: &ConsumerOffsets| table.committed.get(&key)?.get(&queue).copied();
+            Some(offset(self)?.cmp(&offset(other)?) as i64)
+        };
+        let balance: i64 = entries(&self.committed).filter_map(further).sum();
+        let count = |table: &ConsumerOffsets| entries(&table.committed).count();
+        version(self).cmp(&version(other)).then(balance.cmp(&0)).then(count(self).cmp(&count(other))).is_gt()
+    }
+
+    /// The table stood in another file until now, which is the older one from here on.
+    pub fn moved(&mut self, now: Millis) {
+        self.version.next(now.max(Millis(self.version.timestamp + 1)), 0);
+        self.changes.mark();
+    }
+}
+
+/// From `{"topic@group":{"queue":offset}}`.
+pub fn table_from_file(table: BTreeMap<String, BTreeMap<String, i64>>) -> OffsetTable {
+    table
+        .into_iter()
+        .filter_map(|(key, queues)| {
+            let key = TopicGroup::from_file(&key)?;
+            let queues =
+                queues.iter().filter_map(|(queue, offset)| Some((QueueId(queue.parse().ok()?), QueueOffset(*offset))));
+            Some((key, queues.collect()))
+        })
+        .collect()
+}
+
+/// To that.
+#[must_use]
+pub fn table_to_file(table: &OffsetTable) -> BTreeMap<String, BTreeMap<String, i64>> {
+    table
+        .iter()
+        .map(|(key, queues)| {
+            let queues = queues.iter().map(|(queue, offset)| (queue.to_string(), offset.0)).collect();
+            (key.to_string(), queues)
+        })
+        .collect()
+}

@@ -1,0 +1,81 @@
+//! How far groups have come and where queues begin and end: 14, 15, 30, 31.
+
+use crate::broker::engine::consumption::Consumption;
+use crate::broker::engine::context::Turn;
+use crate::broker::error::Error;
+use crate::broker::metadata::Catalogue;
+use crate::protocol::command::Command;
+use crate::protocol::headers::offset::{
+    MaxOffsetRequest, OffsetResponse, QueryConsumerOffsetRequest, QueueRequest, UpdateConsumerOffsetRequest,
+};
+use crate::protocol::ids::{QueueId, QueueOffset};
+
+use crate::broker::requests::ok;
+
+/// QUERY_CONSUMER_OFFSET: the committed offset; 0 for a group that is new to a queue of which nothing has expired, however old its
+/// messages are; else code 22, and the client follows its `consumeFromWhere`.
+///
+/// Java answers 22 for an empty queue, and a client that begins at the end misses the message that comes before its next question.
+pub(crate) fn query_consumer_offset(
+    catalogue: &Catalogue,
+    consumption: &Consumption,
+    turn: &Turn,
+    command: &Command,
+) -> Result<Command, Error> {
+    let header = QueryConsumerOffsetRequest::decode(&command.ext)?;
+    if let Some(offset) = consumption.offsets.get(header.topic, header.consumer_group, header.queue_id) {
+        return Ok(offset_answer(offset));
+    }
+    if header.set_zero_if_not_found == Some(false) {
+        return Err(not_found("Not found, do not set to zero, maybe this group boot first"));
+    }
+    let range = turn.view.queue_range(header.topic, header.queue_id);
+    if range.min.0 == 0 && (range.max.0 > 0 || is_queue(catalogue, header.topic, header.queue_id)) {
+        return Ok(offset_answer(QueueOffset(0)));
+    }
+    Err(not_found("Not found, V3_0_6_SNAPSHOT maybe this group consumer boot first"))
+}
+
+/// Whether consumers may read this queue, which may never have had a message.
+fn is_queue(catalogue: &Catalogue, topic: &str, queue: QueueId) -> bool {
+    catalogue.topics.get(topic).is_some_and(|(_, topic)| (0..topic.read_queue_nums).contains(&queue.0))
+}
+
+/// UPDATE_CONSUMER_OFFSET.
+pub(crate) fn update_consumer_offset(
+    catalogue: &mut Catalogue,
+    consumption: &mut Consumption,
+    turn: &Turn,
+    command: &Command,
+) -> Result<Command, Error> {
+    let header = UpdateConsumerOffsetRequest::decode(&command.ext)?;
+    let group = header.consumer_group;
+    catalogue.group_in_use(turn, group)?;
+    catalogue.topic(header.topic)?;
+    let counted =
+        consumption.offsets.commit(turn.time.wall, header.topic, group, header.queue_id, header.commit_offset);
+    let remark = (!counted).then(|| "Offset has been previously reset".to_owned());
+    Ok(Command { remark, ..ok() })
+}
+
+/// GET_MAX_OFFSET: the offset the next message of the queue will have.
+pub(crate) fn max_offset(turn: &Turn, command: &Command) -> Result<Command, Error> {
+    let header = MaxOffsetRequest::decode(&command.ext)?;
+    Ok(offset_answer(turn.view.queue_range(header.topic, header.queue_id).max))
+}
+
+/// GET_MIN_OFFSET: the offset of the oldest message that is still there.
+pub(crate) fn min_offset(turn: &Turn, command: &Command) -> Result<Command, Error> {
+    let header = QueueRequest::decode(&command.ext)?;
+    Ok(offset_answer(turn.view.queue_range(header.topic, header.queue_id).min))
+}
+
+fn offset_answer(offset: QueueOffset) -> Command {
+    let mut answer = ok();
+    OffsetResponse { offset }.encode(&mut answer.ext);
+    answer
+}
+
+fn not_found(reason: &str) -> Error {
+    Error::NotFound { reason: reason.to_owned() }
+}

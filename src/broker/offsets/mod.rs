@@ -1,0 +1,415 @@
+//! How far consumer groups have come (Java: `ConsumerOffsetManager`, `consumerOffset.json`).
+//!
+//! ```text
+//! commits, resets --> the table <--file.rs--> consumerOffset.json
+//!                      ^    ^-----copies.rs-- the table of a master, or of a slave that has acted for it
+//!                      '--> the log of a DLedger group
+//! ```
+
+mod file;
+pub mod handler;
+mod merge;
+pub mod reset_plan;
+pub mod resets;
+#[cfg(test)]
+mod tests;
+
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::ops::Bound::{Excluded, Unbounded};
+use std::sync::Arc;
+
+use crate::broker::engine::change_counter::Changes;
+use crate::protocol::body::data_version::DataVersion;
+use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
+use crate::protocol::lite;
+use crate::protocol::topic_name::{LITE_JOURNAL, LITE_JOURNAL_GROUP};
+use crate::store::LITE_DELETIONS;
+use resets::Rewinds;
+
+pub use file::{table_from_file, table_to_file};
+
+/// A topic and a group; written `topic@group` in the file.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct TopicGroup {
+    /// The topic.
+    pub topic: Arc<str>,
+    /// The group.
+    pub group: Arc<str>,
+}
+
+impl Ord for TopicGroup {
+    /// Most keys share their names with the catalogue, so equal ones need not be read.
+    fn cmp(&self, other: &TopicGroup) -> Ordering {
+        let names = |one: &Arc<str>, other| if Arc::ptr_eq(one, other) { Ordering::Equal } else { one.cmp(other) };
+        names(&self.topic, &other.topic).then_with(|| names(&self.group, &other.group))
+    }
+}
+
+impl PartialOrd for TopicGroup {
+    fn partial_cmp(&self, other: &TopicGroup) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl TopicGroup {
+    fn key(topic: &str, group: &str) -> TopicGroup {
+        TopicGroup { topic: topic.into(), group: group.into() }
+    }
+
+    /// From `topic@group`.
+    pub(super) fn from_file(key: &str) -> Option<TopicGroup> {
+        key.split_once('@').map(|(topic, group)| TopicGroup::key(topic, group))
+    }
+}
+
+impl fmt::Display for TopicGroup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}@{}", self.topic, self.group)
+    }
+}
+
+/// Offsets of one topic and group, by queue.
+pub type QueueOffsets = BTreeMap<QueueId, QueueOffset>;
+
+/// Offsets of many groups.
+pub type OffsetTable = BTreeMap<TopicGroup, QueueOffsets>;
+
+/// A record of a group's log says so of a queue in which the consumers have no offset any more.
+const GONE: QueueOffset = QueueOffset(-1);
+
+/// At most this many (topic, group) pairs are kept; a client that invents groups cannot fill the memory.
+pub const PAIRS_MAX: usize = 1_000_000;
+
+/// All consumer offsets of a broker.
+#[derive(Debug, Default)]
+pub struct ConsumerOffsets {
+    committed: BTreeMap<TopicGroup, QueueOffsets>,
+    /// Offsets up to which messages were handed out, for the in-flight figures.
+    pulled: BTreeMap<TopicGroup, QueueOffsets>,
+    /// Resets by an operator that the client has not followed yet; commits are ignored until it has.
+    reset: BTreeMap<TopicGroup, QueueOffsets>,
+    /// On a slave, the pairs that the master had when it was last asked.
+    masters: Vec<TopicGroup>,
+    /// Outside of a DLedger group, whose log says what is newer.
+    rewinds: Rewinds,
+    /// Read from a file of Java's or of an older release, which knows nothing of them.
+    is_javas: bool,
+    version: DataVersion,
+    commits_since_version: u32,
+    changes: Changes,
+    /// Groups of light message queues stand in a table of their own in the file (Java: `LmqConsumerOffsetManager`).
+    lmq_apart: bool,
+    /// In a DLedger group, everything that its log says before is in this table.
+    position: Option<PhysicalOffset>,
+    /// At the leader of such a group, what its log does not say yet.
+    unlogged: Option<BTreeSet<(TopicGroup, QueueId)>>,
+}
+
+/// Commits between two versions (Java: `consumerOffsetUpdateVersionStep`).
+const COMMITS_PER_VERSION: u32 = 500;
+
+impl ConsumerOffsets {
+    /// Whether something changed since the last [`ConsumerOffsets::persisting`].
+    #[must_use]
+    pub fn is_dirty(&self) -> bool {
+        self.changes.is_dirty()
+    }
+
+    /// Changes since the start.
+    #[must_use]
+    pub fn changes(&self) -> u64 {
+        self.changes.count()
+    }
+
+    /// The content is about to be written; later changes make it dirty again.
+    pub fn persisting(&mut self) -> Vec<u8> {
+        self.changes.saving();
+        self.to_json()
+    }
+
+    /// The version of the table (Java compares it between master and slave).
+    #[must_use]
+    pub fn version(&self) -> &DataVersion {
+        &self.version
+    }
+
+    /// Commits an offset; `false` when it is ignored because an operator's reset waits for the client, or the table is
+    /// full.
+    pub fn commit(&mut self, now: Millis, topic: &str, group: &str, queue: QueueId, offset: QueueOffset) -> bool {
+        let key = TopicGroup::key(topic, group);
+        if self.reset.get(&key).is_some_and(|queues| queues.contains_key(&queue)) {
+            return false;
+        }
+        if self.committed.len() >= PAIRS_MAX && !self.committed.contains_key(&key) {
+            return false;
+        }
+        let before = self.committed.entry(key).or_default().insert(queue, offset);
+        if before != Some(offset)
+            && let Some(unlogged) = &mut self.unlogged
+        {
+            unlogged.insert((TopicGroup::key(topic, group), queue));
+        }
+        if before > Some(offset) {
+            self.rewound(now, [TopicGroup::key(topic, group)]);
+        }
+        self.changed(now);
+        true
+    }
+
+    /// Notes up to where messages were handed out.
+    pub fn pulled(&mut self, topic: &str, group: &str, queue: QueueId, offset: QueueOffset) {
+        let key = TopicGroup::key(topic, group);
+        if self.pulled.len() < PAIRS_MAX || self.pulled.contains_key(&key) {
+            self.pulled.entry(key).or_default().insert(queue, offset);
+        }
+    }
+
+    /// The offset a group goes on from: an operator's reset, else the committed one.
+    #[must_use]
+    pub fn get(&self, topic: &str, group: &str, queue: QueueId) -> Option<QueueOffset> {
+        let key = TopicGroup::key(topic, group);
+        let reset = self.reset.get(&key).and_then(|queues| queues.get(&queue));
+        reset.or_else(|| self.committed.get(&key).and_then(|queues| queues.get(&queue))).copied()
+    }
+
+    /// The committed offset.
+    #[must_use]
+    pub fn committed(&self, pair: &TopicGroup, queue: QueueId) -> Option<QueueOffset> {
+        self.committed.get(pair)?.get(&queue).copied()
+    }
+
+    /// Up to where messages were handed out, at least the committed offset.
+    #[must_use]
+    pub fn pull_position(&self, topic: &str, group: &str, queue: QueueId) -> Option<QueueOffset> {
+        let key = TopicGroup::key(topic, group);
+        let pulled = self.pulled.get(&key).and_then(|queues| queues.get(&queue)).copied();
+        pulled.max(self.get(topic, group, queue))
+    }
+
+    /// An operator moves a group; the next pull of that queue learns the new offset.
+    pub fn reset(&mut self, now: Millis, topic: &str, group: &str, queue: QueueId, offset: QueueOffset) {
+        let key = TopicGroup::key(topic, group);
+        self.reset.entry(key.clone()).or_default().insert(queue, offset);
+        let before = self.committed.entry(key.clone()).or_default().insert(queue, offset);
+        self.pulled.remove(&key);
+        if let Some(unlogged) = &mut self.unlogged {
+            unlogged.insert((key.clone(), queue));
+        }
+        if before > Some(offset) {
+            self.rewound(now, [key]);
+        }
+        self.changed(now);
+    }
+
+    /// The reset offset of a queue, once: after this commits count again.
+    pub fn take_reset(&mut self, topic: &str, group: &str, queue: QueueId) -> Option<QueueOffset> {
+        if self.reset.is_empty() {
+            return None;
+        }
+        let key = TopicGroup::key(topic, group);
+        let queues = self.reset.get_mut(&key)?;
+        let offset = queues.remove(&queue);
+        if queues.is_empty() {
+            self.reset.remove(&key);
+        }
+        offset
+    }
+
+    /// The topics a group has offsets of.
+    pub fn topics_of<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a Arc<str>> {
+        self.committed.keys().filter(move |key| &*key.group == group).map(|key| &key.topic)
+    }
+
+    /// The groups that have offsets of a topic.
+    pub fn groups_of<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = &'a Arc<str>> {
+        self.committed.keys().filter(move |key| &*key.topic == topic).map(|key| &key.group)
+    }
+
+    /// The groups that have offsets of a topic or have received messages of it. A group may be named twice.
+    pub fn readers_of<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = &'a Arc<str>> {
+        let pulled = self.pulled.keys().filter(move |key| &*key.topic == topic).map(|key| &key.group);
+        self.groups_of(topic).chain(pulled)
+    }
+
+    /// The queues in which a pair has an offset.
+    #[must_use]
+    pub fn queues_of(&self, pair: &TopicGroup) -> Vec<QueueId> {
+        self.committed.get(pair).into_iter().flat_map(|queues| queues.keys().copied()).collect()
+    }
+
+    /// Every pair with its offsets.
+    pub fn iter(&self) -> impl Iterator<Item = (&TopicGroup, &QueueOffsets)> {
+        self.committed.iter()
+    }
+
+    /// The pairs behind `after` with their offsets, and those up to which messages were handed out.
+    pub fn behind<'a>(
+        &'a self,
+        after: Option<&TopicGroup>,
+    ) -> impl Iterator<Item = (&'a TopicGroup, &'a QueueOffsets, Option<&'a QueueOffsets>)> {
+        let pairs = self.committed.range((after.map_or(Unbounded, Excluded), Unbounded));
+        pairs.map(|(pair, offsets)| (pair, offsets, self.pulled.get(pair)))
+    }
+
+    /// Up to where messages of a pair were handed out.
+    #[must_use]
+    pub fn handed_out(&self, pair: &TopicGroup) -> Option<&QueueOffsets> {
+        self.pulled.get(pair)
+    }
+
+    /// How many pairs have offsets.
+    #[must_use]
+    pub fn pairs(&self) -> usize {
+        self.committed.len()
+    }
+
+    /// Whether a group has offsets of a topic.
+    #[must_use]
+    pub fn has(&self, pair: &TopicGroup) -> bool {
+        self.committed.contains_key(pair)
+    }
+
+    /// Copies the offsets of one group to another.
+    pub fn clone_group(&mut self, now: Millis, topic: &str, from: &str, to: &str) {
+        if let Some(offsets) = self.committed.get(&TopicGroup::key(topic, from)).cloned() {
+            let key = TopicGroup::key(topic, to);
+            if let Some(unlogged) = &mut self.unlogged {
+                unlogged.extend(offsets.keys().map(|queue| (key.clone(), *queue)));
+            }
+            if self.committed.insert(key.clone(), offsets).is_some() {
+                self.rewound(now, [key]);
+            }
+            self.changed(now);
+        }
+    }
+
+    /// Forgets a deleted group.
+    pub fn remove_group(&mut self, now: Millis, group: &str) {
+        self.retain(now, |key| &*key.group != group);
+    }
+
+    /// Forgets a deleted topic.
+    pub fn remove_topic(&mut self, now: Millis, topic: &str) {
+        self.retain(now, |key| lite::topic_of(&key.topic) != topic);
+    }
+
+    /// The log says there that the topic is gone. What is in the table already is of one that was made again.
+    pub fn topic_gone(&mut self, now: Millis, start: PhysicalOffset, topic: &str) {
+        if !self.holds(start) {
+            self.remove_topic(now, topic);
+        }
+    }
+
+    /// Forgets the pairs that are not to be kept.
+    pub fn retain(&mut self, now: Millis, keep: impl Fn(&TopicGroup) -> bool) {
+        if let Some(unlogged) = &mut self.unlogged {
+            unlogged.extend(entries(&self.committed).filter(|(key, _)| !keep(key)));
+        }
+        let gone: Vec<_> = self.committed.extract_if(.., |key, _| !keep(key)).map(|(key, _)| key).collect();
+        if !gone.is_empty() {
+            self.rewound(now, gone);
+        }
+        self.pulled.retain(|key, _| keep(key));
+        self.reset.retain(|key, _| keep(key));
+        self.changed(now);
+    }
+
+    /// Everything that the log of the DLedger group says before is in the table; none outside of such a group.
+    #[must_use]
+    pub fn position(&self) -> Option<PhysicalOffset> {
+        self.position
+    }
+
+    /// Whether what the log says there is in the table.
+    #[must_use]
+    pub fn holds(&self, start: PhysicalOffset) -> bool {
+        self.position.is_some_and(|position| start < position)
+    }
+
+    /// See [`ConsumerOffsets::position`].
+    pub fn hold_log_to(&mut self, position: Option<PhysicalOffset>) {
+        self.position = position;
+    }
+
+    /// This member leads its group: the log is to say the whole table, then what changes. Or it leads no more.
+    pub fn log_changes(&mut self, leads: bool) {
+        self.unlogged = leads.then(|| entries(&self.committed).collect());
+    }
+
+    /// Whether there is something that the log does not say.
+    #[must_use]
+    pub fn is_unlogged(&self) -> bool {
+        self.unlogged.as_ref().is_some_and(|unlogged| !unlogged.is_empty())
+    }
+
+    /// Some of that, about so many bytes long.
+    pub fn take_unlogged(&mut self, bytes: usize) -> OffsetTable {
+        const NUMBERS: usize = 32;
+        let (mut table, mut taken) = (OffsetTable::new(), 0);
+        while taken < bytes
+            && let Some((key, queue)) = self.unlogged.as_mut().and_then(BTreeSet::pop_first)
+        {
+            let offset = self.committed.get(&key).and_then(|queues| queues.get(&queue)).copied();
+            taken += key.topic.len() + key.group.len() + NUMBERS;
+            table.entry(key).or_default().insert(queue, offset.unwrap_or(GONE));
+        }
+        // A member may apply this record to a copy that reflects later deletions; see `apply`.
+        if table.keys().any(|key| lite::split(&key.topic).is_some()) {
+            let key = TopicGroup::key(LITE_JOURNAL, LITE_JOURNAL_GROUP);
+            let count = self.committed(&key, LITE_DELETIONS).unwrap_or(GONE);
+            table.entry(key).or_default().insert(LITE_DELETIONS, count);
+        }
+        table
+    }
+
+    /// Their record was not written.
+    pub fn log_again(&mut self, table: &OffsetTable) {
+        if let Some(unlogged) = &mut self.unlogged {
+            unlogged.extend(entries(table));
+        }
+    }
+
+    /// Merges a record of the log into the table.
+    ///
+    /// The result reflects only the deletions of lite topics that both reflect, so a record can lower
+    /// [`ConsumerOffsets::lite_deletions`] but never raise it: this table may hold offsets that the record's writer
+    /// never had, and therefore never logged as deleted.
+    pub fn apply(&mut self, table: OffsetTable) {
+        for (key, mut queues) in table {
+            if *key.topic == *LITE_JOURNAL && *key.group == *LITE_JOURNAL_GROUP {
+                let reflected = self.committed(&key, LITE_DELETIONS).unwrap_or(GONE);
+                queues.entry(LITE_DELETIONS).and_modify(|count| *count = reflected.min(*count));
+            }
+            let own = self.committed.entry(key.clone()).or_default();
+            own.extend(queues);
+            own.retain(|_, offset| *offset != GONE);
+            if own.is_empty() {
+                self.committed.remove(&key);
+            }
+        }
+        self.changes.mark();
+    }
+
+    /// Positions were moved back or deleted, which no older copy is to undo. Java's copies know it by the version.
+    fn rewound(&mut self, now: Millis, keys: impl IntoIterator<Item = TopicGroup>) {
+        if self.position.is_none() {
+            self.rewinds.note(now, keys);
+            self.version.next(now, 0);
+        }
+    }
+
+    fn changed(&mut self, now: Millis) {
+        self.changes.mark();
+        self.commits_since_version += 1;
+        if self.commits_since_version >= COMMITS_PER_VERSION {
+            self.commits_since_version = 0;
+            self.version.next(now, 0);
+        }
+    }
+}
+
+fn entries(table: &OffsetTable) -> impl Iterator<Item = (TopicGroup, QueueId)> {
+    table.iter().flat_map(|(key, queues)| queues.keys().map(|queue| (key.clone(), *queue)))
+}

@@ -1,0 +1,107 @@
+//! `consumerOrderInfo.json`, where Java keeps ordered messages in flight. Here the log has them; the file is read at the start and written at the
+//! stop, for a store that changes hands.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use smallvec::smallvec;
+
+use super::{Checkpoint, GroupQueue, Lease, Leases, Phase, Stamp};
+use crate::broker::offsets::TopicGroup;
+use crate::protocol::ids::{Millis, Now, QueueId, QueueOffset};
+use crate::protocol::json;
+use crate::protocol::pop::BATCH_MAX;
+
+#[derive(Default, Serialize, Deserialize)]
+struct OrderFile {
+    table: BTreeMap<String, BTreeMap<String, OrderInfo>>,
+}
+
+/// The last ordered pop of a queue. Maps go by offset.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct OrderInfo {
+    #[serde(rename = "a", skip_serializing_if = "Option::is_none")]
+    attempt: Option<String>,
+    #[serde(rename = "cm")]
+    acked_bits: i64,
+    #[serde(rename = "i")]
+    invisible_time: i64,
+    #[serde(rename = "l")]
+    last_use: i64,
+    /// The first offset, then the distance of each other one from it.
+    #[serde(rename = "o")]
+    offsets: Vec<i64>,
+    #[serde(rename = "oc")]
+    repeats: BTreeMap<String, i32>,
+    #[serde(rename = "ot")]
+    visible_at: BTreeMap<String, i64>,
+    #[serde(rename = "popTime")]
+    pop_time: i64,
+}
+
+/// The messages in flight of each queue, in their order, one to a checkpoint.
+///
+/// # Errors
+/// When it is not such JSON.
+pub fn read(content: &[u8], now: Now) -> Result<Vec<Vec<Checkpoint>>, json::JsonError> {
+    let file: OrderFile = json::from_java(content)?;
+    let queues = file.table.iter().flat_map(|(pair, queues)| queues.iter().map(move |(id, info)| (pair, id, info)));
+    let read = queues.filter_map(|(pair, id, info)| {
+        let queue = GroupQueue { pair: TopicGroup::from_file(pair)?, id: QueueId(id.parse().ok()?) };
+        let (first, distances) = info.offsets.split_first()?;
+        let offsets = [0].iter().chain(distances).map(|distance| QueueOffset(first.saturating_add(*distance)));
+        let batch = offsets.take(BATCH_MAX).enumerate().map(|(index, offset)| {
+            let checkpoint = checkpoint(&queue, info, offset, now);
+            if info.acked_bits >> index & 1 == 1 { checkpoint.with_deferred_ack() } else { checkpoint }
+        });
+        Some(batch.skip_while(|checkpoint| checkpoint.is_ack_deferred).collect())
+    });
+    Ok(read.collect())
+}
+
+fn checkpoint(queue: &GroupQueue, info: &OrderInfo, offset: QueueOffset, now: Now) -> Checkpoint {
+    let (pop_time, key) = (Millis(info.pop_time), offset.to_string());
+    let invisible_time = info.visible_at.get(&key).map_or(info.invisible_time, |at| Millis(*at).since(pop_time));
+    let stamp = Stamp {
+        start: offset,
+        pop_time,
+        invisible_time,
+        revive_queue: QueueId(0),
+        is_ordered: true,
+        queue: queue.clone(),
+    };
+    let lease =
+        Lease { offset, since: pop_time, repeats: info.repeats.get(&key).copied().unwrap_or(0), ..Lease::default() };
+    Checkpoint {
+        phase: Phase::Hidden(now.steady.plus(stamp.left(now.wall).max(0))),
+        attempt: info.attempt.as_deref().map(Into::into),
+        ..Checkpoint::new(stamp, smallvec![lease], now.steady)
+    }
+}
+
+/// The file's content.
+#[must_use]
+pub fn write(leases: &Leases, now: Millis) -> Vec<u8> {
+    let mut file = OrderFile::default();
+    for (queue, cursor) in leases.cursors() {
+        let pinned = cursor.pinned().filter_map(|offset| leases.find(queue, offset));
+        let mut ordered = pinned.filter(|(_, checkpoint, _)| checkpoint.stamp.is_ordered).peekable();
+        let Some(&(_, Checkpoint { stamp, attempt, .. }, first)) = ordered.peek() else { continue };
+        let mut info = OrderInfo {
+            attempt: attempt.as_deref().map(str::to_owned),
+            invisible_time: stamp.invisible_time,
+            last_use: now.0,
+            pop_time: first.since.0,
+            ..OrderInfo::default()
+        };
+        for (_, checkpoint, lease) in ordered.take_while(|(.., lease)| lease.since == first.since).take(BATCH_MAX) {
+            info.acked_bits |= i64::from(checkpoint.is_ack_deferred) << info.offsets.len();
+            info.offsets.push(if lease == first { first.offset.0 } else { lease.offset - first.offset });
+            info.repeats.insert(lease.offset.to_string(), lease.repeats);
+            info.visible_at.insert(lease.offset.to_string(), checkpoint.stamp.visible_at().0);
+        }
+        file.table.entry(queue.pair.to_string()).or_default().insert(queue.id.to_string(), info);
+    }
+    json::to_java(&file)
+}

@@ -1,0 +1,272 @@
+//! All checkpoints of a broker, found by message, by time, by their place in the log and by attempt.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::{Checkpoint, CheckpointId, GroupQueue, Lease, Phase, RevivePlace, Stamp};
+use crate::broker::offsets::{QueueOffsets, TopicGroup};
+use crate::protocol::ids::{Moment, QueueId, QueueOffset};
+
+/// Where a group stands in a queue.
+#[derive(Debug, Default)]
+pub struct Cursor {
+    /// The first message that it has neither got nor passed over.
+    pub next: QueueOffset,
+    /// What the table of offsets said last. When it says something else, somebody has moved the group.
+    pub committed: Option<QueueOffset>,
+    /// Messages went to the retry topic, and are safe there when so many rounds of commits are done.
+    pub(super) safe_in_round: u64,
+    leases: BTreeMap<QueueOffset, CheckpointId>,
+    pinned: BTreeSet<QueueOffset>,
+    visible: BTreeSet<QueueOffset>,
+    /// Ordered leases that are hidden.
+    blocking: usize,
+}
+
+impl Cursor {
+    /// Messages in flight.
+    #[must_use]
+    pub fn in_flight(&self) -> usize {
+        self.leases.len()
+    }
+
+    /// Their offsets.
+    pub fn leased(&self) -> impl Iterator<Item = QueueOffset> {
+        self.leases.keys().copied()
+    }
+
+    /// Those that the next pop gets again.
+    pub fn visible(&self) -> impl Iterator<Item = QueueOffset> {
+        self.visible.iter().copied()
+    }
+
+    /// Those that hold the committed offset back.
+    pub fn pinned(&self) -> impl Iterator<Item = QueueOffset> {
+        self.pinned.iter().copied()
+    }
+
+    /// Whether an ordered pop has to wait.
+    #[must_use]
+    pub fn is_blocked(&self) -> bool {
+        self.blocking > 0
+    }
+
+    /// Whether some message in flight is known by its checkpoint in the log alone.
+    pub(super) fn relies_on_log(&self) -> bool {
+        self.pinned.len() < self.leases.len()
+    }
+
+    /// What may be committed once the log of now is safe.
+    #[must_use]
+    pub fn position(&self) -> QueueOffset {
+        let from = self.committed.unwrap_or(QueueOffset(i64::MIN));
+        self.pinned.range(from..).next().map_or(self.next, |offset| self.next.min(*offset))
+    }
+
+    fn add(&mut self, offset: QueueOffset, id: CheckpointId, checkpoint: &Checkpoint) {
+        let before = self.leases.insert(offset, id);
+        debug_assert!(before.is_none(), "a message has one lease");
+        if checkpoint.pins {
+            self.pinned.insert(offset);
+        }
+        if checkpoint.phase == Phase::Visible {
+            self.visible.insert(offset);
+        } else if checkpoint.stamp.is_ordered {
+            self.blocking += 1;
+        }
+    }
+
+    fn remove(&mut self, offset: QueueOffset, checkpoint: &Checkpoint) {
+        self.leases.remove(&offset);
+        self.pinned.remove(&offset);
+        if !self.visible.remove(&offset) && checkpoint.stamp.is_ordered {
+            self.blocking -= 1;
+        }
+    }
+}
+
+/// What a group has in flight of a queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct InFlight {
+    /// The first of them, or `next`.
+    pub oldest: QueueOffset,
+    /// How many.
+    pub messages: i64,
+    /// Where the group goes on.
+    pub next: QueueOffset,
+}
+
+/// The table.
+#[derive(Debug, Default)]
+pub struct Leases {
+    cursors: BTreeMap<GroupQueue, Cursor>,
+    checkpoints: BTreeMap<CheckpointId, Box<Checkpoint>>,
+    hidden: BTreeSet<(Moment, CheckpointId)>,
+    expired: BTreeSet<CheckpointId>,
+    anchors: BTreeSet<(RevivePlace, CheckpointId)>,
+    attempts: BTreeSet<(Arc<str>, CheckpointId)>,
+    /// Ids begin with 1, so the default is before all of them.
+    last_id: u64,
+}
+
+impl Leases {
+    /// Where a group stands, if it has popped that queue.
+    #[must_use]
+    pub fn cursor(&self, queue: &GroupQueue) -> Option<&Cursor> {
+        self.cursors.get(queue)
+    }
+
+    /// The same, made when it is missing.
+    pub fn cursor_mut(&mut self, queue: &GroupQueue) -> &mut Cursor {
+        self.cursors.entry(queue.clone()).or_default()
+    }
+
+    /// All of them.
+    #[must_use]
+    pub fn cursors(&self) -> &BTreeMap<GroupQueue, Cursor> {
+        &self.cursors
+    }
+
+    /// Of the queues that a group pops: not those in which it has `committed` something else since.
+    #[must_use]
+    pub fn in_flight(&self, pair: &TopicGroup, committed: Option<&QueueOffsets>) -> BTreeMap<QueueId, InFlight> {
+        let own = self.cursors_of(pair);
+        let popped =
+            own.filter(|(queue, cursor)| committed.and_then(|all| all.get(&queue.id)) == cursor.committed.as_ref());
+        let in_flight = |cursor: &Cursor| InFlight {
+            oldest: cursor.leased().next().unwrap_or(cursor.next),
+            messages: cursor.in_flight() as i64,
+            next: cursor.next,
+        };
+        popped.map(|(queue, cursor)| (queue.id, in_flight(cursor))).collect()
+    }
+
+    /// Messages of a topic that a group has in flight and cannot pop again yet.
+    #[must_use]
+    pub fn hidden_of(&self, pair: &TopicGroup) -> usize {
+        self.cursors_of(pair).map(|(_, cursor)| cursor.leases.len() - cursor.visible.len()).sum()
+    }
+
+    /// The cursors of a group in the queues of one topic.
+    pub fn cursors_of<'a>(&'a self, pair: &'a TopicGroup) -> impl Iterator<Item = (&'a GroupQueue, &'a Cursor)> {
+        let before = GroupQueue { pair: pair.clone(), id: QueueId(-1) };
+        self.cursors.range(before..).take_while(move |(queue, _)| queue.pair == *pair)
+    }
+
+    /// Forgets one without leases.
+    pub fn remove_cursor(&mut self, queue: &GroupQueue) {
+        let cursor = self.cursors.remove(queue);
+        debug_assert!(cursor.is_none_or(|cursor| cursor.leases.is_empty()), "its leases were released");
+    }
+
+    /// All checkpoints, the oldest first.
+    #[must_use]
+    pub fn checkpoints(&self) -> &BTreeMap<CheckpointId, Box<Checkpoint>> {
+        &self.checkpoints
+    }
+
+    /// A checkpoint, unless all of its leases have ended.
+    #[must_use]
+    pub fn get(&self, id: CheckpointId) -> Option<&Checkpoint> {
+        self.checkpoints.get(&id).map(|checkpoint| &**checkpoint)
+    }
+
+    /// The lease of a message, with its checkpoint.
+    #[must_use]
+    pub fn find(&self, queue: &GroupQueue, offset: QueueOffset) -> Option<(CheckpointId, &Checkpoint, Lease)> {
+        let id = *self.cursors.get(queue)?.leases.get(&offset)?;
+        let checkpoint = self.get(id)?;
+        Some((id, checkpoint, *checkpoint.lease(offset)?))
+    }
+
+    /// What pops with this `attemptId` have got.
+    pub fn of_attempt<'a>(&'a self, attempt: &'a Arc<str>) -> impl Iterator<Item = (CheckpointId, &'a Checkpoint)> {
+        let from = self.attempts.range((Arc::clone(attempt), CheckpointId::default())..);
+        from.take_while(move |(other, _)| other == attempt).filter_map(|(_, id)| Some((*id, self.get(*id)?)))
+    }
+
+    /// The hidden checkpoint whose time is over first.
+    #[must_use]
+    pub fn first_hidden(&self) -> Option<(Moment, CheckpointId)> {
+        self.hidden.first().copied()
+    }
+
+    /// Those that wait to be copied to their retry topics.
+    pub fn expired(&self) -> impl Iterator<Item = CheckpointId> {
+        self.expired.iter().copied()
+    }
+
+    /// The checkpoint that needs most of a queue of the revive topic, and from where on.
+    #[must_use]
+    pub fn first_anchored(&self, queue: QueueId) -> Option<(QueueOffset, CheckpointId)> {
+        let before = ((queue, QueueOffset(i64::MIN)), CheckpointId::default());
+        let ((found, offset), id) = self.anchors.range(before..).next()?;
+        (*found == queue).then_some((*offset, *id))
+    }
+
+    /// Adds a checkpoint of messages that have no lease.
+    pub fn insert(&mut self, checkpoint: Checkpoint) -> CheckpointId {
+        debug_assert!(!checkpoint.leases.is_empty(), "no checkpoint is empty");
+        self.last_id += 1;
+        let id = CheckpointId(self.last_id);
+        self.link(id, Box::new(checkpoint));
+        id
+    }
+
+    /// Changes anything of a checkpoint but its messages.
+    pub fn update(&mut self, id: CheckpointId, change: impl FnOnce(&mut Checkpoint)) {
+        if let Some(mut checkpoint) = self.unlink(id) {
+            change(&mut checkpoint);
+            self.link(id, checkpoint);
+        }
+    }
+
+    /// Ends the lease of a message; the name of the checkpoint that had it.
+    pub fn release(&mut self, queue: &GroupQueue, offset: QueueOffset) -> Option<Stamp> {
+        let cursor = self.cursors.get_mut(queue)?;
+        let id = *cursor.leases.get(&offset)?;
+        let checkpoint = self.checkpoints.get_mut(&id)?;
+        if checkpoint.leases.len() == 1 {
+            return self.unlink(id).map(|checkpoint| checkpoint.stamp);
+        }
+        cursor.remove(offset, checkpoint);
+        let lease = checkpoint.leases.remove(checkpoint.leases.iter().position(|lease| lease.offset == offset)?);
+        if let Some(place) = lease.anchor
+            && checkpoint.leases.iter().all(|other| other.anchor != lease.anchor)
+        {
+            self.anchors.remove(&(place, id));
+        }
+        Some(checkpoint.stamp.clone())
+    }
+
+    fn link(&mut self, id: CheckpointId, checkpoint: Box<Checkpoint>) {
+        let cursor = self.cursor_mut(&checkpoint.stamp.queue);
+        checkpoint.leases.iter().for_each(|lease| cursor.add(lease.offset, id, &checkpoint));
+        match checkpoint.phase {
+            Phase::Hidden(until) => self.hidden.insert((until, id)),
+            Phase::Expired => self.expired.insert(id),
+            Phase::Visible => false,
+        };
+        self.anchors.extend(checkpoint.anchors().map(|place| (place, id)));
+        self.attempts.extend(checkpoint.attempt.clone().map(|attempt| (attempt, id)));
+        self.checkpoints.insert(id, checkpoint);
+    }
+
+    fn unlink(&mut self, id: CheckpointId) -> Option<Box<Checkpoint>> {
+        let checkpoint = self.checkpoints.remove(&id)?;
+        let cursor = self.cursors.get_mut(&checkpoint.stamp.queue)?;
+        checkpoint.leases.iter().for_each(|lease| cursor.remove(lease.offset, &checkpoint));
+        match checkpoint.phase {
+            Phase::Hidden(until) => self.hidden.remove(&(until, id)),
+            Phase::Expired => self.expired.remove(&id),
+            Phase::Visible => false,
+        };
+        for place in checkpoint.anchors() {
+            self.anchors.remove(&(place, id));
+        }
+        if let Some(attempt) = checkpoint.attempt.clone() {
+            self.attempts.remove(&(attempt, id));
+        }
+        Some(checkpoint)
+    }
+}

@@ -1,0 +1,322 @@
+//! Pulls, held pulls, offsets, lookups.
+
+use bytes::BytesMut;
+
+use crate::broker::engine::action::RequestId;
+use crate::broker::filter::sql;
+use crate::broker::testing::{Bench, command, send_fields, shown};
+use crate::protocol::batch::{self, BatchMessage};
+use crate::protocol::codes::request::*;
+use crate::protocol::command::Command;
+use crate::protocol::ids::QueueId;
+use crate::protocol::record::{BodyCrc, records};
+
+/// Header of a pull of group `g` with the subscription of its heartbeat.
+fn pull_fields<'a>(topic: &'a str, queue: &'a str, from: &'a str, sys_flag: &'a str) -> Vec<(&'a str, &'a str)> {
+    vec![
+        ("consumerGroup", "g"),
+        ("topic", topic),
+        ("queueId", queue),
+        ("queueOffset", from),
+        ("maxMsgNums", "32"),
+        ("sysFlag", sys_flag),
+        ("commitOffset", "1"),
+        ("suspendTimeoutMillis", "15000"),
+        ("subscription", "a || b"),
+        ("subVersion", "0"),
+        ("expressionType", "TAG"),
+    ]
+}
+
+fn changed<'a>(mut fields: Vec<(&'a str, &'a str)>, changes: &[(&'a str, &'a str)]) -> Vec<(&'a str, &'a str)> {
+    fields.retain(|(name, _)| changes.iter().all(|(changed, _)| changed != name));
+    fields.extend(changes);
+    fields
+}
+
+fn pull(bench: &mut Bench, from: &str, sys_flag: &str) -> Command {
+    bench.ask(PULL_MESSAGE, &pull_fields("t", "0", from, sys_flag), "")
+}
+
+fn ready() -> Bench {
+    let mut bench = Bench::new();
+    bench.create_topic("t");
+    bench.create_group("g");
+    bench.beat(1, "g", &["t"]);
+    bench
+}
+
+#[test]
+fn pulls_are_checked_in_javas_order() {
+    let mut bench = ready();
+    bench.create_topic("u");
+    bench.ask(UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], r#"{"groupName":"off","consumeEnable":false}"#);
+    let mut check = |changes: &[(&str, &str)], code: i32, forbidden: Option<&str>| {
+        let answer = bench.ask(PULL_MESSAGE, &changed(pull_fields("t", "0", "0", "0"), changes), "");
+        assert_eq!(
+            (answer.code, answer.ext.get("forbiddenType")),
+            (code, forbidden),
+            "{changes:?} {:?}",
+            answer.remark
+        );
+    };
+    check(&[], 19, None);
+    check(&[("consumerGroup", "off")], 16, Some("2"));
+    check(&[("topic", "nothing")], 17, None);
+    check(&[("queueId", "2")], 29, None);
+    check(&[("queueId", "-1")], 29, None);
+    check(&[("consumerGroup", "offline")], 24, None);
+    check(&[("topic", "u")], 24, None);
+    check(&[("subVersion", "9")], 25, None);
+    check(&[("sysFlag", "4"), ("expressionType", "SQL92")], 1, None);
+    check(&[("maxMsgNums", "x")], 1, None);
+}
+
+#[test]
+fn a_newer_subscription_waits_only_for_heartbeats_that_follow_soon() {
+    let mut bench = ready();
+    let old = r#"{"topic":"t","subString":"b","tagsSet":["b"],"codeSet":[98],"subVersion":1,"expressionType":"TAG"}"#;
+    let group = format!(r#"{{"groupName":"g","messageModel":"CLUSTERING","subscriptionDataSet":[{old}]}}"#);
+    bench.ask(HEART_BEAT, &[], &format!(r#"{{"clientID":"client-1","consumerDataSet":[{group}]}}"#));
+    bench.produce("t", 0, "one", "TAGS\u{1}a\u{2}");
+    let mut check = |passed: i64, version: &str, kind: &str, code: i32| {
+        bench.pass(passed);
+        let changes = [("subVersion", version), ("expressionType", kind)];
+        let answer = bench.ask(PULL_MESSAGE, &changed(pull_fields("t", "0", "0", "0"), &changes), "");
+        assert_eq!(answer.code, code, "{:?}", answer.remark);
+    };
+    check(0, "2", "TAG", 25);
+    check(199, "2", "TAG", 25);
+    check(1, "2", "TAG", 0);
+    check(0, "2", "SQL92", 1);
+    check(0, "1", "TAG", 20);
+}
+
+#[test]
+fn a_topic_taken_from_the_group_is_not_given_out() {
+    let mut bench = ready();
+    bench.ask(UPDATE_AND_GET_GROUP_FORBIDDEN, &[("group", "g"), ("topic", "t"), ("readable", "false")], "");
+    let answer = pull(&mut bench, "0", "0");
+    assert_eq!((answer.code, answer.ext.get("forbiddenType")), (16, Some("5")));
+    let mut bench = Bench::with("brokerPermission = 2");
+    let answer = pull(&mut bench, "0", "0");
+    assert_eq!((answer.code, answer.ext.get("forbiddenType")), (16, Some("1")));
+}
+
+#[test]
+fn offsets_decide_the_code() {
+    let mut bench = ready();
+    let mut check = |from: &str, code: i32, remark: &str, next: &str| {
+        let answer = pull(&mut bench, from, "0");
+        let got = (answer.code, answer.remark.as_deref(), answer.ext.get("nextBeginOffset"));
+        assert_eq!(got, (code, Some(remark), Some(next)), "{from}");
+    };
+    check("0", 19, "NO_MESSAGE_IN_QUEUE", "0");
+    check("5", 21, "NO_MESSAGE_IN_QUEUE", "0");
+    let mut bench = ready();
+    bench.produce("t", 0, "one", "");
+    bench.produce("t", 0, "two", "TAGS\u{1}a\u{2}");
+    let mut check = |from: &str, sys_flag: &str, code: i32, remark: &str, next: &str, messages: bool| {
+        let answer = pull(&mut bench, from, sys_flag);
+        let got = (answer.code, answer.remark.as_deref(), answer.ext.get("nextBeginOffset"), !answer.body.is_empty());
+        assert_eq!(got, (code, Some(remark), Some(next), messages), "{from}");
+    };
+    check("0", "0", 0, "FOUND", "2", true);
+    check("1", "4", 0, "FOUND", "2", true);
+    check("2", "0", 19, "OFFSET_OVERFLOW_ONE", "2", false);
+    check("3", "0", 21, "OFFSET_OVERFLOW_BADLY", "2", false);
+}
+
+#[test]
+fn a_pull_waits_for_a_message_it_wants() {
+    let mut bench = ready();
+    bench.produce("t", 0, "zero", "");
+    let id = bench.send(command(PULL_MESSAGE, &pull_fields("t", "0", "1", "6"), ""));
+    assert_eq!((bench.answer(id), bench.snapshot().held_pulls), (None, 1));
+    bench.produce("t", 0, "other", "TAGS\u{1}c\u{2}");
+    assert_eq!(bench.answer(id), None);
+    bench.produce("t", 0, "wanted", "TAGS\u{1}b\u{2}");
+    let answer = bench.answer(id).unwrap();
+    assert_eq!((answer.code, answer.ext.get("nextBeginOffset")), (0, Some("3")));
+    let id = bench.send(command(PULL_MESSAGE, &pull_fields("t", "0", "3", "2"), ""));
+    bench.pass(14_999);
+    assert_eq!(bench.answer(id), None);
+    bench.pass(1);
+    assert_eq!(bench.answer(id).unwrap().code, 19);
+    let got = bench.snapshot().outgoing;
+    let got = got.iter().filter(|counts| counts.totals.messages > 0);
+    assert_eq!(got.map(|counts| (&*counts.group, counts.totals.messages)).collect::<Vec<_>>(), [("g", 1)]);
+}
+
+/// A broker with consumers of `a > 1` in topic `t`, and a pull from an offset that may wait.
+fn ready_to_filter(expression: &str) -> (Bench, impl Fn(&mut Bench, &str) -> RequestId) {
+    let mut bench = Bench::with("enablePropertyFilter = true");
+    bench.create_topic("t");
+    bench.create_group("g");
+    let wanted = format!(r#"{{"topic":"t","subString":"{expression}","subVersion":1,"expressionType":"SQL92"}}"#);
+    let group = format!(r#"{{"groupName":"g","messageModel":"CLUSTERING","subscriptionDataSet":[{wanted}]}}"#);
+    bench.ask(HEART_BEAT, &[], &format!(r#"{{"clientID":"client-1","consumerDataSet":[{group}]}}"#));
+    let pull = |bench: &mut Bench, from: &str| {
+        let changes = [("subVersion", "1"), ("expressionType", "SQL92")];
+        bench.send(command(PULL_MESSAGE, &changed(pull_fields("t", "0", from, "2"), &changes), ""))
+    };
+    (bench, pull)
+}
+
+fn answered(bench: &mut Bench, id: RequestId) -> (i32, String, usize) {
+    let answer = bench.answer(id).expect("an answer");
+    let messages = records(&answer.body.to_bytes(), BodyCrc::Check).count();
+    (answer.code, answer.ext.get("nextBeginOffset").unwrap_or_default().to_owned(), messages)
+}
+
+#[test]
+fn a_pull_by_properties_hears_only_of_what_it_wants() {
+    let (mut bench, pull) = ready_to_filter("a > 1");
+    for value in ["1", "2", "x", "3", "0"] {
+        bench.produce("t", 0, "one", &format!("a\u{1}{value}\u{2}"));
+    }
+    let id = pull(&mut bench, "0");
+    assert_eq!(answered(&mut bench, id), (0, "5".to_owned(), 2));
+    // Nothing is left for it; it waits, also for what it does not want.
+    let id = pull(&mut bench, "4");
+    bench.produce("t", 0, "none", "");
+    bench.produce("t", 0, "less", "a\u{1}-1\u{2}");
+    assert_eq!((bench.answer(id), bench.snapshot().held_pulls), (None, 1));
+    bench.produce("t", 0, "more", "a\u{1}2\u{2}");
+    assert_eq!(answered(&mut bench, id), (0, "8".to_owned(), 1));
+    // At the end of its time it is told how far it is.
+    let id = pull(&mut bench, "4");
+    assert_eq!(answered(&mut bench, id), (0, "8".to_owned(), 1));
+    let id = pull(&mut bench, "8");
+    bench.produce("t", 0, "none", "");
+    bench.pass(14_999);
+    assert_eq!(bench.answer(id), None);
+    bench.pass(1);
+    assert_eq!(answered(&mut bench, id), (20, "9".to_owned(), 0));
+}
+
+#[test]
+fn a_pull_by_properties_passes_over_a_limited_number_of_messages() {
+    let (mut bench, pull) = ready_to_filter("a = 'never'");
+    let mut messages = BytesMut::new();
+    for _ in 0..80 {
+        batch::encode(&BatchMessage { flag: 0, body: b"", properties: b"" }, &mut messages).unwrap();
+    }
+    let fields = changed(send_fields("t", "0", ""), &[("m", "true")]);
+    for _ in 0..=sql::MESSAGES_MAX / 80 {
+        let id = bench.send(command(SEND_BATCH_MESSAGE, &fields, messages.clone()));
+        assert_eq!(bench.answer(id).unwrap().code, 0);
+    }
+    let id = pull(&mut bench, "0");
+    assert_eq!(answered(&mut bench, id), (20, sql::MESSAGES_MAX.to_string(), 0));
+}
+
+#[test]
+fn a_subscription_with_a_wrong_or_unknown_expression_gets_nothing() {
+    let (mut bench, pull) = ready_to_filter("a >");
+    bench.produce("t", 0, "one", "a\u{1}5\u{2}");
+    let id = pull(&mut bench, "0");
+    let (code, remark, _) = shown(&bench.answer(id).unwrap());
+    assert!(code == 27 && remark.contains("at the end of the expression"), "{code} {remark}");
+    let mut check = |changes: &[(&str, &str)], code: i32| {
+        let answer = bench.ask(PULL_MESSAGE, &changed(pull_fields("t", "0", "0", "4"), changes), "");
+        assert_eq!(answer.code, code, "{changes:?} {:?}", answer.remark);
+    };
+    check(&[("expressionType", "SQL92"), ("subscription", "a = 5")], 0);
+    check(&[("expressionType", "SQL92"), ("subscription", "a = 6")], 20);
+    check(&[("expressionType", "SQL92"), ("subscription", "a = ")], 23);
+    // Its expression comes with the next heartbeat.
+    bench.pass(1_000);
+    let changes = [("expressionType", "SQL92"), ("subVersion", "2")];
+    let answer = bench.ask(PULL_MESSAGE, &changed(pull_fields("t", "0", "0", "0"), &changes), "");
+    assert_eq!(answer.code, 25, "{:?}", answer.remark);
+}
+
+#[test]
+fn a_moved_group_learns_with_its_waiting_pull() {
+    let mut bench = ready();
+    bench.produce("t", 0, "one", "");
+    let id = bench.send(command(PULL_MESSAGE, &pull_fields("t", "0", "1", "2"), ""));
+    let fields =
+        [("topic", "t"), ("group", "g"), ("queueId", "0"), ("offset", "0"), ("timestamp", "-1"), ("isForce", "true")];
+    assert_eq!(bench.ask(INVOKE_BROKER_TO_RESET_OFFSET, &fields, "").code, 0);
+    let answer = bench.answer(id).unwrap();
+    assert_eq!((answer.code, answer.ext.get("nextBeginOffset")), (21, Some("0")));
+    let commit = [("consumerGroup", "g"), ("topic", "t"), ("queueId", "0"), ("commitOffset", "1")];
+    assert_eq!(bench.ask(UPDATE_CONSUMER_OFFSET, &commit, "").remark, None, "commits count again");
+}
+
+#[test]
+fn a_deleted_topic_answers_its_pulls() {
+    let mut bench = ready();
+    let id = bench.send(command(PULL_MESSAGE, &pull_fields("t", "0", "0", "2"), ""));
+    assert_eq!(bench.answer(id), None);
+    assert_eq!(bench.ask(DELETE_TOPIC_IN_BROKER, &[("topic", "t")], "").code, 0);
+    assert_eq!(bench.answer(id).unwrap().code, 19);
+}
+
+#[test]
+fn offsets_are_committed_and_asked_for() {
+    let mut bench = ready();
+    bench.produce("t", 0, "one", "");
+    let queue = |group, topic| [("consumerGroup", group), ("topic", topic), ("queueId", "0")];
+    let mut check = |code: i32, fields: &[(&str, &str)], expected: (i32, Option<&str>)| {
+        let answer = bench.ask(code, fields, "");
+        assert_eq!((answer.code, answer.ext.get("offset")), expected, "{code} {fields:?} {:?}", answer.remark);
+    };
+    check(QUERY_CONSUMER_OFFSET, &queue("g", "t"), (0, Some("0")));
+    check(QUERY_CONSUMER_OFFSET, &[&queue("g", "t")[..], &[("setZeroIfNotFound", "false")]].concat(), (22, None));
+    check(UPDATE_CONSUMER_OFFSET, &[&queue("g", "t")[..], &[("commitOffset", "7")]].concat(), (0, None));
+    check(QUERY_CONSUMER_OFFSET, &queue("g", "t"), (0, Some("7")));
+    check(UPDATE_CONSUMER_OFFSET, &[&queue("g", "u")[..], &[("commitOffset", "7")]].concat(), (17, None));
+    check(QUERY_CONSUMER_OFFSET, &queue("new", "u"), (22, None));
+    check(GET_MAX_OFFSET, &[("topic", "t"), ("queueId", "0")], (0, Some("1")));
+    check(GET_MIN_OFFSET, &[("topic", "t"), ("queueId", "0")], (0, Some("0")));
+}
+
+#[test]
+fn a_new_group_gets_what_a_topic_holds_however_old_it_is() {
+    // Nothing but the newest message is close at hand.
+    let mut bench = Bench::with("accessMessageInMemoryMaxRatio = 0");
+    bench.create_topic("t");
+    (0..3).for_each(|_| drop(bench.produce("t", 0, "old", "")));
+    let mut position = |queue: &str| {
+        let fields = [("consumerGroup", "new"), ("topic", "t"), ("queueId", queue)];
+        let answer = bench.ask(QUERY_CONSUMER_OFFSET, &fields, "");
+        (answer.code, answer.ext.get("offset").map(str::to_owned))
+    };
+    assert_eq!(position("0"), (0, Some("0".to_owned())));
+    // Whose first message may come before the client has asked where the end is.
+    assert_eq!(position("1"), (0, Some("0".to_owned())));
+    assert_eq!(position("2"), (22, None), "no queue of the topic");
+}
+
+#[test]
+fn a_pull_commits_on_the_way() {
+    let mut bench = ready();
+    bench.produce("t", 0, "one", "");
+    pull(&mut bench, "0", "1");
+    assert_eq!(bench.machine.core.consumption.offsets.get("t", "g", QueueId(0)).map(|offset| offset.0), Some(1));
+}
+
+#[test]
+fn messages_are_found_by_place_key_and_time() {
+    let mut bench = ready();
+    bench.produce("t", 0, "one", "KEYS\u{1}k1 k2\u{2}");
+    bench.pass(1_000);
+    bench.produce("t", 0, "two", "KEYS\u{1}k2\u{2}");
+    bench.pass(1_000);
+    let time = (bench.now.wall.0 - 1_000).to_string();
+    let by_time = bench.ask(SEARCH_OFFSET_BY_TIMESTAMP, &[("topic", "t"), ("queueId", "0"), ("timestamp", &time)], "");
+    assert_eq!(by_time.ext.get("offset"), Some("1"));
+    assert_eq!(bench.ask(VIEW_MESSAGE_BY_ID, &[("offset", "0")], "").code, 0);
+    assert_eq!(bench.ask(VIEW_MESSAGE_BY_ID, &[("offset", "5")], "").code, 1);
+    let late = (bench.now.wall.0 + 1).to_string();
+    let key = |key| {
+        [("topic", "t"), ("key", key), ("maxNum", "32"), ("beginTimestamp", "0"), ("endTimestamp", late.as_str())]
+    };
+    let lengths: Vec<_> =
+        ["k1", "k2"].map(|name| bench.ask(QUERY_MESSAGE, &key(name), "").body.pieces().len()).to_vec();
+    assert_eq!(lengths, [1, 2]);
+    assert_eq!(shown(&bench.ask(QUERY_MESSAGE, &key("k3"), "")).0, 22);
+}

@@ -1,0 +1,195 @@
+//! What Java has and this program leaves out: requests for it are refused by name, and a store that holds it is told so at the start.
+
+use crate::broker::engine::context::Turn;
+use crate::broker::error::Error;
+use crate::broker::metadata::topics::Topics;
+use crate::env::Disk;
+use crate::protocol::body::timer::TimerCheckpoint;
+use crate::protocol::codes::request;
+use crate::protocol::ids::{QueueId, QueueOffset};
+use crate::protocol::{json, lite, topic_name};
+use crate::store::Patience;
+
+/// Names in one line of the log.
+const NAMED_MAX: usize = 10;
+/// Where Java keeps static topics.
+const MAPPINGS: &str = "topicQueueMapping.json";
+/// Java's wheel takes a timer in sooner than this, unless it leaves timers to RocksDB.
+const WHEEL_LAG_MILLIS: i64 = 10_000;
+
+/// Folders of a store that are a RocksDB only when Java was told so, with what that means. `rocksdbstore` is always one.
+const DATABASES: [(&[&str], &str); 3] = [
+    (
+        &["consumequeue", "consumequeue_rocksdb"],
+        "consume queues in RocksDB, which are not read: queues are made of the commit log, and one whose messages have all expired \
+         counts from 0. Before Java uses this store again, set storeType=default there",
+    ),
+    (
+        &["config/topics", "config/subscriptionGroups", "config/consumerOffsets", "config/metadata", "config/rdb"],
+        "topics, groups or offsets in RocksDB, which are not read: only config/*.json counts. Export them with Java's mqadmin \
+         rocksDBConfigToJson first",
+    ),
+    (
+        &["kvStore"],
+        "popped messages in RocksDB, which are not read: those without an acknowledgement do not come again. Let Java finish them, \
+         or move them to the log with its mqadmin exportPopRecord",
+    ),
+];
+
+/// The refusal of a code that has no handler.
+pub(crate) fn refusal(code: i32) -> Error {
+    let why = match code {
+        request::UPDATE_AND_CREATE_STATIC_TOPIC => "static topics are left out; make an ordinary one with updateTopic",
+        request::UPDATE_COLD_DATA_FLOW_CTR_CONFIG
+        | request::REMOVE_COLD_DATA_FLOW_CTR_CONFIG
+        | request::GET_COLD_DATA_FLOW_CTR_INFO
+        | request::SET_COMMITLOG_READ_MODE => {
+            "cold-data control is left out; io_weight bounds a broker's reads from the disk"
+        }
+        request::CHECK_ROCKSDB_CQ_WRITE_PROGRESS
+        | request::EXPORT_ROCKSDB_CONFIG_TO_JSON
+        | request::SWITCH_TIMER_ENGINE
+        | request::POP_ROLLBACK => "RocksDB engines are left out; everything is kept in Java's default files",
+        _ => return Error::CodeUnknown { code },
+    };
+    Error::LeftOut { code, why }
+}
+
+/// A sentence for each kind of such data in a store: what it is, what that means, what to do, and where it was found.
+pub(crate) fn in_store(disk: &dyn Disk, topics: &Topics, turn: &Turn) -> Vec<String> {
+    let store = &turn.config.store;
+    let with = |name: &str, value: &str| {
+        let such = topics.iter().filter(|(_, config)| config.attributes.get(name).is_some_and(|found| found == value));
+        such.map(|(topic, _)| topic.to_string()).collect()
+    };
+    let holding = |is_such: fn(&str) -> bool| {
+        let holds = |topic: &str| {
+            let range = turn.view.queue_range(topic, QueueId(0));
+            range.min < range.max
+        };
+        turn.view.topics().iter().filter(|topic| is_such(topic) && holds(topic)).map(ToString::to_string).collect()
+    };
+    let mappings =
+        disk.exists(&store.config_dir().join(MAPPINGS)).then(|| disk.read(&store.config_dir().join(MAPPINGS)).ok());
+    let mut found: Vec<(Vec<String>, &str)> = vec![
+        (
+            mappings.flatten().and_then(|content| static_topics(&content)).unwrap_or_default(),
+            "static topics, which are served as ordinary ones: their logical queues and offsets are unknown here. Let consumers finish \
+             them at Java, and make them anew with updateTopic",
+        ),
+        (
+            with("cleanup.policy", "COMPACTION"),
+            "compaction topics, which are served as ordinary ones: their messages expire, and what is only in compaction/ is not read. \
+             Keep these topics at a Java broker",
+        ),
+        (
+            with("queue.type", "BatchCQ"),
+            "topics with batch queues, of which batchconsumequeue/ is not read. Let consumers finish them at Java, and make them anew",
+        ),
+        (
+            holding(|topic| topic == topic_name::ROCKSDB_TRANSACTION_HALF),
+            "half messages of the RocksDB engine, about which no producer is asked. Let Java end those that are open",
+        ),
+        (
+            timers_beside_wheel(disk, turn)
+                .map(|from| format!("{} from {from}", topic_name::WHEEL_TIMER))
+                .into_iter()
+                .collect(),
+            "timers that Java's wheel has not seen, as with timerRocksDBEnable. None is lost, but those that RocksDB has delivered come \
+             again. To avoid that at other brokers, move them when retention has taken those timers (mqadmin switchTimerEngine ends new ones)",
+        ),
+        (
+            holding(|topic| topic_name::is_lmq(topic) && lite::split(topic).is_none()),
+            "light message queues that are no lite topics, and are not served. Consume their messages from the topics they were sent to",
+        ),
+    ];
+    for (folders, meaning) in DATABASES {
+        let databases = folders.iter().filter(|folder| disk.exists(&store.root.join(folder).join("IDENTITY")));
+        found.push((databases.map(|folder| format!("{folder}/")).collect(), meaning));
+    }
+    let sentence = |(names, meaning): (Vec<String>, &str)| {
+        let more = if names.len() > NAMED_MAX { ", ..." } else { "" };
+        format!("this store holds {meaning} ({}{more})", names[..names.len().min(NAMED_MAX)].join(", "))
+    };
+    found.into_iter().filter(|(names, _)| !names.is_empty()).map(sentence).collect()
+}
+
+/// The first timer that Java's wheel has left lying while its time went on.
+fn timers_beside_wheel(disk: &dyn Disk, turn: &Turn) -> Option<QueueOffset> {
+    let range =
+        Some(turn.view.queue_range(topic_name::WHEEL_TIMER, QueueId(0))).filter(|range| range.min < range.max)?;
+    let bytes = disk.read(&turn.config.store.config_dir().join("timercheck")).ok()?;
+    // A checkpoint of ours goes on behind Java's numbers.
+    let (java, _) = TimerCheckpoint::decode(&bytes).filter(|(_, rest)| rest.iter().all(|byte| *byte == 0))?;
+    let first = QueueOffset(java.master_queue_offset).max(range.min);
+    let stored = turn.view.store_time(topic_name::WHEEL_TIMER, QueueId(0), first, Patience::MayBlock).ok()??;
+    (java.last_read.since(stored) > WHEEL_LAG_MILLIS).then_some(first)
+}
+
+fn static_topics(mappings: &[u8]) -> Option<Vec<String>> {
+    let file: serde_json::Value = json::from_java(mappings).ok()?;
+    Some(file.get("topicQueueMappingInfoMap")?.as_object()?.keys().cloned().collect())
+}
+
+#[cfg(test)]
+#[expect(clippy::disallowed_methods, reason = "the test leaves files as Java does")]
+mod tests {
+    use super::*;
+    use crate::broker::testing::Bench;
+    use crate::env::SystemDisk;
+    use crate::protocol::body::topic::TopicConfig;
+
+    #[test]
+    fn requests_are_refused_by_name() {
+        let mut bench = Bench::new();
+        let codes = [
+            (request::UPDATE_AND_CREATE_STATIC_TOPIC, "static topics"),
+            (request::GET_COLD_DATA_FLOW_CTR_INFO, "cold-data control"),
+            (request::SWITCH_TIMER_ENGINE, "RocksDB"),
+        ];
+        for (code, name) in codes {
+            let answer = bench.ask(code, &[], "");
+            assert!(answer.code == 3 && answer.remark.unwrap().contains(name), "{name}");
+        }
+    }
+
+    #[test]
+    fn timers_that_java_has_left_to_rocksdb_are_named() {
+        let mut bench = Bench::new();
+        bench.create_topic("t");
+        assert_eq!(bench.produce("t", 0, "m", "TIMER_DELAY_SEC\u{1}9\u{2}").code, 0);
+        let core = &bench.machine.core;
+        std::fs::create_dir_all(core.turn.config.store.config_dir()).unwrap();
+        let said = [(0, 60_000), (0, 1_000), (1, 60_000)].map(|(master_queue_offset, later)| {
+            let java =
+                TimerCheckpoint { master_queue_offset, last_read: bench.now.wall.plus(later), ..Default::default() };
+            std::fs::write(core.turn.config.store.config_dir().join("timercheck"), java.encode()).unwrap();
+            in_store(&SystemDisk, &core.catalogue.topics, &core.turn).concat().contains("timerRocksDBEnable")
+        });
+        assert_eq!(said, [true, false, false]);
+    }
+
+    #[test]
+    fn what_a_store_holds_is_named() {
+        let mut bench = Bench::new();
+        let core = &mut bench.machine.core;
+        let leave = |file: &str, content: &str| {
+            let path = core.turn.config.store.root.join(file);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, content).unwrap();
+        };
+        leave("rocksdbstore/IDENTITY", "");
+        leave("config/topicQueueMapping.json", r#"{"topicQueueMappingInfoMap":{}}"#);
+        assert_eq!(in_store(&SystemDisk, &core.catalogue.topics, &core.turn), [""; 0], "what every Java store has");
+        leave("kvStore/IDENTITY", "");
+        leave("config/topicQueueMapping.json", r#"{"topicQueueMappingInfoMap":{"fixed":{"hostedQueues":{0:[]}}}}"#);
+        let attributes = [("cleanup.policy".to_owned(), "COMPACTION".to_owned())].into();
+        core.catalogue
+            .topics
+            .put(bench.now.wall, TopicConfig { topic_name: "state".to_owned(), attributes, ..TopicConfig::default() });
+        let said = in_store(&SystemDisk, &core.catalogue.topics, &core.turn);
+        let ends: Vec<_> =
+            said.iter().map(|line| (line.split(' ').nth(3).unwrap(), line.rsplit(' ').next().unwrap())).collect();
+        assert_eq!(ends, [("static", "(fixed)"), ("compaction", "(state)"), ("popped", "(kvStore/)")]);
+    }
+}

@@ -1,0 +1,142 @@
+//! Answers that wait until what they promise is safe: in the log, at the slaves, in its file.
+//!
+//! Must not know: what was asked, topics, clients, offsets, who leads.
+
+pub(crate) mod handler;
+pub mod slave_sync_waiters;
+pub mod waiters;
+
+use crate::protocol::codes::response;
+use crate::protocol::command::Command;
+use crate::protocol::ids::{Moment, PhysicalOffset};
+
+use super::engine::action::{ConfigFile, RequestId};
+
+use super::metadata::broker_config_file::ConfigFileWrites;
+use super::metadata::persistence::Persistence;
+use slave_sync_waiters::Copies;
+use waiters::{Goal, Waiters};
+
+/// An answer that waits for its message to be flushed.
+#[derive(Debug)]
+pub struct Stored {
+    /// Who waits.
+    pub to: RequestId,
+    /// The answer when all is well.
+    pub response: Command,
+    /// When its message was appended.
+    pub since: Moment,
+    /// Of [`After::Noted`].
+    pub is_note: bool,
+}
+
+/// An answer, and what it waits for.
+#[derive(Debug)]
+pub struct Answer {
+    /// What is said when all is well.
+    pub response: Command,
+    /// After what.
+    pub after: After,
+}
+
+/// What an answer promises, and therefore waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum After {
+    /// Nothing.
+    Nothing,
+    /// Its messages are in the log before `end`.
+    Stored {
+        /// How safe they are to be.
+        goal: Goal,
+        /// Their end.
+        end: PhysicalOffset,
+    },
+    /// What a consumer has got or finished is in the log before `end`. It is a success also when the sync or the slaves are late: the consumer
+    /// could do nothing about that, and would lose an attempt.
+    Noted {
+        /// How safe it is to be.
+        goal: Goal,
+        /// Its end.
+        end: PhysicalOffset,
+    },
+    /// A table has changed.
+    Changed(ConfigFile),
+}
+
+impl Answer {
+    /// To a change of a table.
+    #[must_use]
+    pub fn changed(file: ConfigFile, response: Command) -> Answer {
+        Answer { response, after: After::Changed(file) }
+    }
+}
+
+/// One that waits for nothing.
+impl From<Command> for Answer {
+    fn from(response: Command) -> Answer {
+        Answer { response, after: After::Nothing }
+    }
+}
+
+/// What an answer is about, because of which it waits for tables to be safe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// A change of this table itself.
+    Table(ConfigFile),
+    /// A message, which may have created its topic.
+    Message,
+}
+
+/// An answer that waits for slaves to have a topic or group.
+pub type Unconfirmed = (RequestId, Change, Command);
+
+/// All who wait.
+#[derive(Debug)]
+pub struct Answers {
+    /// For a place in the log to be synced, copied or committed.
+    pub waiters: Waiters<Stored>,
+    /// For slaves to have the tables.
+    pub copies: Copies<RequestId, Unconfirmed>,
+    /// For a table to be in its file.
+    pub files: Persistence,
+    /// For the broker's own properties file.
+    pub config_file: ConfigFileWrites,
+}
+
+/// The answer when the flush did not come in time: the message is stored and stays visible.
+#[must_use]
+pub fn flush_timed_out(response: Command) -> Command {
+    Command { code: response::FLUSH_DISK_TIMEOUT, ..response }
+}
+
+/// The answer when too few followers had the message in time: it is stored and stays visible.
+#[must_use]
+pub fn replicas_timed_out(response: Command) -> Command {
+    Command { code: response::FLUSH_SLAVE_TIMEOUT, ..response }
+}
+
+/// The answer when the group has not committed the message in time: whether it ever does nobody knows. No FLUSH_SLAVE_TIMEOUT, which
+/// clients take for a success (Java: `DLedgerCommitLog`, WAIT_QUORUM_ACK_TIMEOUT).
+#[must_use]
+pub fn commit_timed_out(response: Command) -> Command {
+    let remark =
+        "in-sync replicas not enough: no majority of the DLedger group has the message yet; it may still be committed";
+    Command {
+        code: response::SYSTEM_ERROR,
+        remark: Some(remark.to_owned()),
+        opaque: response.opaque,
+        ..Command::default()
+    }
+}
+
+/// A success without more.
+#[must_use]
+pub fn ok() -> Command {
+    Command { code: response::SUCCESS, ..Command::default() }
+}
+
+/// A success with a JSON body in Java's dialect.
+#[must_use]
+pub fn ok_json(body: &impl serde::Serialize) -> Command {
+    Command { body: crate::protocol::json::to_java(body).into(), ..ok() }
+}

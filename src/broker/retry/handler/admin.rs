@@ -1,0 +1,248 @@
+//! What admin operations do to the retries of a group.
+//!
+//! ```text
+//! operation                    POP retries (%RETRY%group_topic)    pull retries (%RETRY%group and the delay levels)
+//! skip, reset forwards         discarded                           those of the topic are discarded
+//! rewind                       kept                                kept
+//! delete a topic               deleted with their retry topic      those of the topic are discarded
+//! delete a group and offsets   deleted with their retry topics     discarded
+//! ```
+//!
+//! `consumption/reset.rs` tells a skip from a rewind. A retry does not name its original offset, so a rewind also keeps the retries of the messages that
+//! it replays, as in Java.
+//!
+//! A retry topic that another group may use as well is never deleted implicitly: the retries of the one group are discarded instead
+//! (`consumption/retry_filter.rs`).
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+
+use crate::broker::engine::context::Turn;
+use crate::broker::engine::core::Core;
+use crate::broker::filter::retry::{Discard, Owner, RetryFilter};
+use crate::broker::metadata::Catalogue;
+use crate::broker::offsets::reset_plan;
+use crate::broker::offsets::reset_plan::{QueueMove, ResetTarget};
+use crate::broker::offsets::{ConsumerOffsets, TopicGroup};
+use crate::broker::pop::Pops;
+use crate::broker::pop::inflight::GroupQueue;
+use crate::protocol::body::topic::TopicConfig;
+use crate::protocol::ids::{QueueId, QueueOffset};
+use crate::protocol::pop::Source;
+use crate::protocol::topic_name::{self, RETRY_PREFIX};
+
+/// Bytes of the attributes of one retry topic: room for about a hundred discards.
+const ATTRIBUTE_BYTES_MAX: usize = 8 << 10;
+
+/// Attribute of a shared retry topic whose pull group was deleted. `mqadmin deleteSubGroup` deletes `%RETRY%group` next, and means only that group's part.
+const PULL_GROUP_DELETED: &str = "pull.group.deleted";
+
+/// What a group receives of `pair.topic`; none unless that is one of its retry topics.
+pub(crate) fn filter(catalogue: &Catalogue, offsets: &ConsumerOffsets, pair: &TopicGroup) -> Option<Arc<RetryFilter>> {
+    let TopicGroup { topic, group } = pair;
+    let named_after = topic.strip_prefix(RETRY_PREFIX)?;
+    let unlisted = Default::default();
+    let attributes = catalogue.topics.get(topic).map_or(&unlisted, |(_, config)| &config.attributes);
+    if *named_after == **group {
+        return Some(Arc::new(RetryFilter::of_pull_group(topic, attributes)));
+    }
+    (Source::popped_topic(topic, group) != &**topic).then(|| {
+        Arc::new(RetryFilter::of_pop_group(topic, attributes, group, has_pull_group(catalogue, offsets, topic)))
+    })
+}
+
+/// Whether the group that a retry topic is named after exists, or may have left retries in it.
+fn has_pull_group(catalogue: &Catalogue, offsets: &ConsumerOffsets, retry_topic: &Arc<str>) -> bool {
+    let Some(group) = retry_topic.strip_prefix(RETRY_PREFIX) else { return false };
+    catalogue.groups.get(group).is_some()
+        || offsets.has(&TopicGroup { topic: Arc::clone(retry_topic), group: group.into() })
+        || catalogue.topics.get(retry_topic).is_some_and(|(_, topic)| topic.attributes.contains_key(PULL_GROUP_DELETED))
+}
+
+/// Every group and topic whose POP retry topic has this name.
+fn splits(retry_topic: &str) -> impl Iterator<Item = (&str, &str)> {
+    let rest = retry_topic.strip_prefix(RETRY_PREFIX).unwrap_or_default();
+    rest.match_indices(['_', '+']).map(|(at, _)| (&rest[..at], &rest[at + 1..]))
+}
+
+fn pair_of((group, topic): (&str, &str)) -> TopicGroup {
+    TopicGroup { topic: topic.into(), group: group.into() }
+}
+
+/// The retry topics of a broker, for one admin operation.
+pub(crate) struct RetryTopics<'a> {
+    catalogue: &'a mut Catalogue,
+    offsets: &'a mut ConsumerOffsets,
+    pops: &'a mut Pops,
+    turn: &'a Turn,
+}
+
+impl<'a> RetryTopics<'a> {
+    pub fn of(core: &'a mut Core) -> RetryTopics<'a> {
+        let Core { catalogue, consumption, pops, turn, .. } = core;
+        RetryTopics { catalogue, offsets: &mut consumption.offsets, pops, turn }
+    }
+
+    /// An operator is about to set these offsets of a group. They are sorted by queue.
+    pub fn moving_group(&mut self, pair: &TopicGroup, target: ResetTarget, offsets: &[(QueueId, QueueOffset)]) {
+        let moves = offsets.iter().map(|&(queue, to)| QueueMove {
+            queue,
+            from: self.position(pair, queue).unwrap_or(to),
+            to,
+            end: self.turn.view.queue_range(&pair.topic, queue).max,
+        });
+        let skipped = reset_plan::skipped_queues(target, &moves.collect::<Vec<_>>(), self.turn.time.wall);
+        for &(queue, to) in offsets {
+            let is_skipped = skipped.iter().any(|queues| queues.contains(&queue.0));
+            self.pops.group_reset(&pair.topic, &pair.group, queue, if is_skipped { QueueOffset(0) } else { to });
+        }
+        if !topic_name::is_retry(&pair.topic) {
+            skipped.into_iter().for_each(|queues| self.discard_skipped(pair, queues));
+        }
+    }
+
+    /// How far a group has come in a queue; its committed offset may lag behind that. Unknown until POP has read its log.
+    fn position(&self, pair: &TopicGroup, id: QueueId) -> Option<QueueOffset> {
+        let cursor = self.pops.leases()?.cursor(&GroupQueue { pair: pair.clone(), id });
+        match cursor.filter(|cursor| cursor.committed == self.offsets.committed(pair, id)) {
+            Some(cursor) => Some(cursor.position()),
+            None => self.offsets.pull_position(&pair.topic, &pair.group, id),
+        }
+    }
+
+    /// Discards the POP and pull retries that come from these queues.
+    fn discard_skipped(&mut self, pair: &TopicGroup, queues: Range<i32>) {
+        // The group may have retries from queues that the topic no longer has, and is not moved in those.
+        let readable = self.catalogue.topics.get(&pair.topic).map_or(0, |(_, topic)| topic.read_queue_nums);
+        let is_whole = queues == (0..readable) && self.offsets.queues_of(pair).iter().all(|id| id.0 < readable);
+        let queues = (!is_whole).then_some(queues);
+        for retry_topic in self.pop_retry_topics(pair) {
+            self.discard_pop_retries(&retry_topic, &pair.group, queues.clone());
+        }
+        self.discard(&topic_name::retry_topic(&pair.group), Owner::Pull(Some(Arc::clone(&pair.topic))), queues);
+    }
+
+    /// A topic is about to be deleted. Returns the topics to delete: as a rule, itself and its POP retry topics.
+    pub fn deleting_topic(&mut self, topic: &Arc<str>) -> Vec<Arc<str>> {
+        if has_pull_group(self.catalogue, self.offsets, topic) && self.has_pop_consumers(topic) {
+            tracing::info!(broker = %self.turn.identity, %topic,
+                "retry topic not deleted, because it also holds the POP retries of another group; its pull retries are discarded");
+            self.update(topic, |config| drop(config.attributes.remove(PULL_GROUP_DELETED)));
+            self.discard(topic, Owner::Pull(None), None);
+            return Vec::new();
+        }
+        let groups: BTreeSet<_> = self.offsets.readers_of(topic).cloned().collect();
+        for group in &groups {
+            self.discard(&topic_name::retry_topic(group), Owner::Pull(Some(Arc::clone(topic))), None);
+        }
+        let mut pairs = self.pairs_with_retry_topic(|(_, popped)| *popped == **topic);
+        pairs.extend(groups.into_iter().map(|group| TopicGroup { topic: Arc::clone(topic), group }));
+        [vec![Arc::clone(topic)], self.remove_pop_retries(&pairs)].concat()
+    }
+
+    /// A group is about to be deleted. Returns the retry topics to delete with it. A group that keeps its offsets keeps its retries too.
+    pub fn deleting_group(&mut self, group: &Arc<str>, keeps_offsets: bool) -> Vec<Arc<str>> {
+        self.pops.group_gone(group, keeps_offsets);
+        let own: Arc<str> = topic_name::retry_topic(group).into();
+        if self.has_pop_consumers(&own) {
+            self.update(&own, |config| {
+                drop(config.attributes.insert(PULL_GROUP_DELETED.to_owned(), "true".to_owned()))
+            });
+        }
+        if keeps_offsets {
+            return Vec::new();
+        }
+        self.discard(&own, Owner::Pull(None), None);
+        let mut pairs = self.pairs_with_retry_topic(|(popping, _)| *popping == **group);
+        let topics = self.offsets.topics_of(group);
+        pairs.extend(topics.map(|topic| TopicGroup { topic: Arc::clone(topic), group: Arc::clone(group) }));
+        self.remove_pop_retries(&pairs)
+    }
+
+    /// Offsets do not name all of them: a group that was deleted by an older release has left its retry topics behind.
+    fn pairs_with_retry_topic(&self, is_wanted: impl Fn((&str, &str)) -> bool) -> BTreeSet<TopicGroup> {
+        let all = self.catalogue.topics.names().flat_map(|name| splits(name));
+        all.filter(|split| is_wanted(*split)).map(pair_of).collect()
+    }
+
+    /// Returns the retry topics that only these pairs use, and discards their retries in the others.
+    fn remove_pop_retries(&mut self, pairs: &BTreeSet<TopicGroup>) -> Vec<Arc<str>> {
+        let mut unused = Vec::new();
+        for pair in pairs {
+            for retry_topic in self.pop_retry_topics(pair) {
+                match self.is_shared(&retry_topic, pair) {
+                    true => self.discard_pop_retries(&retry_topic, &pair.group, None),
+                    false => unused.push(retry_topic),
+                }
+            }
+        }
+        unused
+    }
+
+    /// Whether anybody but `pair` may have retries in the topic.
+    fn is_shared(&self, retry_topic: &Arc<str>, pair: &TopicGroup) -> bool {
+        let may_pop = |other: TopicGroup| {
+            self.catalogue.topics.get(&other.topic).is_some()
+                && (self.catalogue.groups.get(&other.group).is_some() || self.offsets.has(&other))
+        };
+        has_pull_group(self.catalogue, self.offsets, retry_topic)
+            || splits(retry_topic).map(pair_of).filter(|other| other != pair).any(may_pop)
+    }
+
+    /// Whether a group consumes a topic whose POP retry topic has this name.
+    fn has_pop_consumers(&self, retry_topic: &str) -> bool {
+        splits(retry_topic).any(|split| self.offsets.has(&pair_of(split)))
+    }
+
+    /// The POP retry topics of a pair that exist, in both forms. One that a crash has left in the log and not in the table is listed again.
+    fn pop_retry_topics(&mut self, pair: &TopicGroup) -> Vec<Arc<str>> {
+        let names = [Source::RetryV1, Source::RetryV2].map(|source| source.topic(&pair.topic, &pair.group));
+        let existing = names.iter().filter_map(|name| {
+            let exists =
+                self.catalogue.topics.get(name).is_some() || self.turn.view.queue_range(name, QueueId(0)).max.0 > 0;
+            if !exists || self.catalogue.is_closed(self.turn, name) {
+                return None;
+            }
+            self.catalogue.topics.ensure(self.turn.time.wall, name, 1, false, 0).map(|(name, _)| name)
+        });
+        existing.collect()
+    }
+
+    fn discard_pop_retries(&mut self, retry_topic: &Arc<str>, group: &Arc<str>, queues: Option<Range<i32>>) {
+        let stored = TopicGroup { topic: Arc::clone(retry_topic), group: Arc::clone(group) };
+        // The filter would skip them too, but until the next pop they would count as lag.
+        for id in self.offsets.queues_of(&stored).into_iter().filter(|_| queues.is_none()) {
+            let end = self.turn.view.queue_range(retry_topic, id).max;
+            self.offsets.commit(self.turn.time.wall, retry_topic, group, id, end);
+            self.pops.group_reset(retry_topic, group, id, QueueOffset(0));
+        }
+        self.discard(retry_topic, Owner::Pop(Arc::clone(group)), queues);
+    }
+
+    /// Discards the retries that are in the log now.
+    fn discard(&mut self, retry_topic: &str, owner: Owner, queues: Option<Range<i32>>) {
+        let turn = self.turn;
+        let (log_start, end) = turn.view.log_range();
+        let discard = Discard { owner, queues, end, time: turn.time.wall };
+        // In a DLedger group the topic's settings have to fit into one message.
+        let bytes_max = ATTRIBUTE_BYTES_MAX.min(turn.config.store.max_message_bytes / 2);
+        self.update(retry_topic, |config| {
+            let evicted = discard.add_to(&mut config.attributes, log_start, bytes_max);
+            if evicted > 0 {
+                tracing::warn!(broker = %turn.identity, topic = retry_topic, evicted,
+                    "too many resets and deletions to remember: retries that the oldest of them discarded may be delivered");
+            }
+        });
+    }
+
+    /// Changes a topic, if it exists.
+    fn update(&mut self, name: &str, change: impl FnOnce(&mut TopicConfig)) {
+        let Some((_, known)) = self.catalogue.topics.get(name) else { return };
+        let mut config = (**known).clone();
+        change(&mut config);
+        if config != **known {
+            self.catalogue.topics.put(self.turn.time.wall, config);
+        }
+    }
+}

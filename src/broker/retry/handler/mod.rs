@@ -1,0 +1,4 @@
+//! Requests that affect the retries of a consumer group.
+
+pub(crate) mod admin;
+pub mod send_back;

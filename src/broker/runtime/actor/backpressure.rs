@@ -1,0 +1,73 @@
+//! Messages that are read for pops count against `outbound_bytes` from before the read until they are written.
+//!
+//! ```text
+//! permit: a reader may read --> charge: until the turn ends --> charge: while the response waits for the log --> outbox
+//! ```
+
+use std::sync::Arc;
+
+use hashbrown::{HashMap, HashSet};
+
+use super::Shell;
+use crate::broker::engine::action::RequestId;
+use crate::broker::engine::scan::Scan;
+use crate::remoting::{Charge, Connection, ConnectionId, ReadPermit, ReplySlot};
+
+#[derive(Default)]
+pub(super) struct Backpressure {
+    /// Connections for which a reader waits until they have room.
+    congested: HashSet<ConnectionId>,
+    /// The room of connections that were relieved in this turn. Their next read gets it, or pulls could always take it
+    /// first.
+    permits: HashMap<ConnectionId, ReadPermit>,
+    /// For the messages that this turn makes into responses.
+    read: Vec<Charge>,
+    /// For responses that wait for the log.
+    waiting: HashMap<RequestId, Charge>,
+}
+
+impl Backpressure {
+    pub(super) fn relieved(&mut self, connection: ConnectionId, permit: Option<ReadPermit>) {
+        self.congested.remove(&connection);
+        self.permits.extend(permit.map(|permit| (connection, permit)));
+    }
+
+    pub(super) fn keep_for_turn(&mut self, charges: Vec<Charge>) {
+        self.read.extend(charges);
+    }
+
+    pub(super) fn answered(&mut self, request: RequestId) {
+        self.waiting.remove(&request);
+    }
+
+    pub(super) fn end_turn(&mut self) {
+        self.permits.clear();
+        self.read.clear();
+    }
+}
+
+impl Shell {
+    pub(super) fn scan(&mut self, scan: Arc<dyn Scan>) {
+        let recipients = scan.recipients();
+        if recipients.is_empty() {
+            return self.parts.readers.scan(scan);
+        }
+        let with_permit = |id| Some((self.connections.get(&id)?.clone(), self.backpressure.permits.remove(&id)));
+        let recipients = recipients.into_iter().filter_map(with_permit).collect();
+        self.parts.readers.scan_for(scan, recipients);
+    }
+
+    pub(super) fn await_relief(&mut self, congested: Vec<Connection>) {
+        for connection in congested {
+            if self.backpressure.congested.insert(connection.id()) {
+                self.parts.readers.await_relief(connection);
+            }
+        }
+    }
+
+    pub(super) fn charge_response(&mut self, to: RequestId, bytes: usize) {
+        if let Some(connection) = self.slots.get(&to).and_then(ReplySlot::connection) {
+            self.backpressure.waiting.insert(to, connection.charge(bytes));
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! The connections that this broker knows, and their end.
+//!
+//! News of an end overtakes the requests that still wait in the mailbox. So a connection is entered with its first request only while it
+//! is open: what a later one enters is taken out again at once, and what it sends or commits counts, as it was sent before the end.
+//! One that was entered is always found out: by the news, or, when there was no room for those, by a look at all of them.
+
+use std::sync::atomic::Ordering;
+
+use hashbrown::hash_map::Entry;
+
+use super::{Actor, Shell};
+use crate::broker::engine::event::Event;
+use crate::broker::engine::machine::Input;
+use crate::remoting::{Connection, ConnectionId};
+
+impl Shell {
+    /// Enters the connection of a request; says which it is when it has ended and is not entered.
+    pub(super) fn has_ended(&mut self, connection: Connection) -> Option<ConnectionId> {
+        let id = connection.id();
+        match self.connections.entry(id) {
+            // Should it have ended, the news come after this request.
+            Entry::Occupied(_) => None,
+            Entry::Vacant(_) if connection.is_closed() => Some(id),
+            Entry::Vacant(place) => {
+                place.insert(connection);
+                None
+            }
+        }
+    }
+}
+
+impl Actor {
+    /// Nothing of these connections is left.
+    pub(super) fn closed(&mut self, connections: &[ConnectionId]) {
+        for connection in connections {
+            self.shell.connections.remove(connection);
+            self.inputs.push(Input::Event(Event::Closed(*connection)));
+        }
+    }
+
+    /// Finds the connections that have ended when their news had no room.
+    pub(super) fn look_for_closed(&mut self) {
+        let missed = &self.shell.parts.missed;
+        if !missed.load(Ordering::Relaxed) || !missed.swap(false, Ordering::Acquire) {
+            return;
+        }
+        let ended = self.shell.connections.iter().filter(|(_, connection)| connection.is_closed());
+        let ended: Vec<ConnectionId> = ended.map(|(id, _)| *id).collect();
+        tracing::info!(broker = %self.shell.parts.owner, connections = ended.len(), "many connections have closed");
+        self.closed(&ended);
+    }
+}

@@ -1,0 +1,112 @@
+//! The tasks of a broker's links: they bring the log and the tables of whom it follows, and give its log to who follows it.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use super::actor::Inbound;
+use crate::broker::ha::replication::catch_up::Asking;
+use crate::broker::ha::slave_sync::Follower;
+use crate::broker::ha::upstream::Upstream;
+use crate::config::{Broker, Role};
+use crate::env::mailbox::Sender;
+use crate::env::{Env, Share, TaskKind};
+use crate::protocol::ids::BrokerId;
+use crate::remoting::Client;
+use crate::replication::Incoming;
+use crate::replication::following::{Following, Leader};
+use crate::replication::leading::Leading;
+use crate::replication::link::local::LocalLink;
+use crate::replication::link::tcp::Listener;
+use crate::replication::sender::{LinkOptions, LogState};
+use crate::store::View;
+
+/// What all of them need.
+pub(crate) struct LinkTasks<'a> {
+    pub(crate) config: &'a Broker,
+    /// As what it begins.
+    pub(crate) role: (Role, BrokerId),
+    pub(crate) owner: &'a Arc<str>,
+    /// Its tasks end with the broker.
+    pub(crate) env: &'a Env,
+    /// The log, as the actor says.
+    pub(crate) log: watch::Receiver<LogState>,
+    /// The actor.
+    pub(crate) news: Sender<Incoming>,
+}
+
+impl LinkTasks<'_> {
+    /// Copies the tables of the master, wherever it is.
+    pub(super) fn copy_tables(
+        &self,
+        client: Client,
+        upstream: watch::Receiver<Upstream>,
+        acts: watch::Receiver<bool>,
+        results: Sender<Inbound>,
+    ) {
+        if self.role.0 == Role::Slave {
+            let clock = Arc::clone(&self.env.clock);
+            let follower =
+                Follower::new((self.config, self.role.1), (client, upstream, self.log.clone()), (acts, results), clock);
+            drop(self.env.tasks.spawn(TaskKind::Slave, self.owner, follower.run()));
+        }
+    }
+
+    /// Learns how far the master is. Members of a DLedger group hear that from their leader.
+    pub(super) fn ask_master(&self, client: Client, upstream: watch::Receiver<Upstream>, results: Sender<Inbound>) {
+        if self.role.0 == Role::Slave && self.config.dledger.is_none() {
+            let asking = Asking::new(self.config, (client, upstream), results);
+            drop(self.env.tasks.spawn(TaskKind::Slave, self.owner, asking.run()));
+        }
+    }
+
+    /// Copies the log: a member of a DLedger group that of its leader, a slave that of its master, a master that joins what it lacks.
+    pub(crate) fn copy_log(&self, leader: watch::Receiver<Leader>, upstream: watch::Receiver<Upstream>, joins: bool) {
+        if self.config.is_elected() {
+            let following = self.following(leader, Leader::clone);
+            drop(self.env.tasks.spawn(TaskKind::Replication, self.owner, following.run()));
+        } else if self.role.0 == Role::Slave || joins {
+            let following = self.following(upstream, Upstream::leader);
+            drop(self.env.tasks.spawn(TaskKind::Replication, self.owner, following.run()));
+        }
+    }
+
+    fn following<T>(&self, known: watch::Receiver<T>, locate: fn(&T) -> Leader) -> Following<T> {
+        Following {
+            owner: Arc::clone(self.owner),
+            env: self.env.clone(),
+            log: self.log.clone(),
+            broker: self.news.clone(),
+            known,
+            locate,
+            options: link_options(self.config),
+            id: self.role.1,
+        }
+    }
+
+    /// Gives the log to followers: where those of this process ask for it.
+    pub(super) fn give_log(self, log: (View, Share), listener: Listener) -> LocalLink {
+        let (local_link, calls) = LocalLink::new();
+        let requests = SocketAddr::new(self.config.addresses.client, self.config.ports.main);
+        let options = (link_options(self.config), requests);
+        let leading = Leading::new(Arc::clone(self.owner), self.env.clone(), log, self.log, self.news, options);
+        drop(self.env.tasks.spawn(TaskKind::Replication, self.owner, leading.run(listener, calls)));
+        local_link
+    }
+}
+
+/// How the links of a broker behave.
+#[must_use]
+pub fn link_options(config: &Broker) -> LinkOptions {
+    let options = &config.replication;
+    let millis = |duration: Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
+    LinkOptions {
+        heartbeat: millis(options.heartbeat),
+        housekeeping: millis(options.housekeeping),
+        batch: options.batch_bytes,
+        flow_limit: options.flow_limit,
+        port: config.ports.main,
+    }
+}

@@ -1,0 +1,299 @@
+//! Delayed messages that come due go to their real topic (Java: `ScheduleMessageService`).
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
+use crate::protocol::properties::{self, key};
+use crate::protocol::record::{BodyCrc, RecordView};
+use crate::protocol::topic_name;
+use crate::quorum::Member;
+use crate::store::{Append, Appended, NewMessage};
+
+use super::levels::Due;
+use crate::broker::engine::action::{Action, AfterAppend, AfterEscape};
+use crate::broker::engine::context::Turn;
+use crate::broker::engine::core::Core;
+use crate::broker::engine::event::DelayedUnit;
+use crate::broker::error::Error;
+use crate::broker::filter::retry::RetryFilter;
+use crate::broker::ha::Leadership;
+use crate::broker::metadata::Catalogue;
+use crate::broker::metrics::stats::{MessageKind, Stats};
+use crate::broker::requests;
+use crate::broker::retry::handler::send_back;
+use crate::broker::scheduled::Schedule;
+use crate::broker::scheduled::timer::enqueue;
+use crate::broker::send::property_limit;
+use crate::broker::transactions::Transactions;
+
+/// A level whose queue could not be read is read again after this long.
+const RETRY_MILLIS: i64 = 1_000;
+
+impl Core {
+    /// Units of a level were read: those that are due are appended, the first that is not says when to look again.
+    pub(crate) fn delayed_read(
+        &mut self,
+        level: usize,
+        from: QueueOffset,
+        units: Result<Vec<DelayedUnit>, String>,
+        actions: &mut Vec<Action>,
+    ) {
+        let units = match units {
+            Ok(units) => units,
+            Err(reason) => {
+                tracing::warn!(broker = %self.turn.identity, level, reason, "delay level not read, will be tried again");
+                self.schedule.delays.read_done(level, from, &[], Some(self.turn.time.plus(RETRY_MILLIS)));
+                return;
+            }
+        };
+        let mut next = units.first().map_or(from, |unit| unit.offset);
+        if next > from {
+            not_found(&mut self.schedule, &self.leadership, &self.turn, level, from);
+        }
+        let mut delivering = Vec::new();
+        let mut wait = None;
+        for unit in units {
+            let due = self.schedule.delays.due(self.turn.time, level, unit.offset, unit.due);
+            let timer = unit.record.as_ref().and_then(|record| as_timer(&self.catalogue, &self.turn, record, due));
+            if let (Due::At(due), None | Some(Err(Undelivered::NotYet | Undelivered::Unreadable))) = (due, &timer) {
+                wait = Some(due);
+                break;
+            }
+            if !self.leadership.begins_deliveries(&self.turn) {
+                break;
+            }
+            let due = unit.record.as_ref().map(|record| due_message(&self.catalogue, &self.turn, record));
+            if matches!(due, Some(Err(Undelivered::NotYet))) {
+                wait = Some(self.turn.time.plus(RETRY_MILLIS));
+                break;
+            }
+            next = unit.offset + 1;
+            if matches!(due, Some(Err(Undelivered::Cancelled))) {
+                continue;
+            }
+            // A message that retention has deleted, or that is no message, cannot be delivered and must not stop the level.
+            let Some(Ok(message)) = due else {
+                tracing::warn!(broker = %self.turn.identity, level, offset = %unit.offset, "delayed message is gone");
+                if let Some(member) = self.leadership.log.member.as_mut().filter(|_| unit.is_damaged) {
+                    member.lacks_message();
+                }
+                not_found(&mut self.schedule, &self.leadership, &self.turn, level, unit.offset);
+                continue;
+            };
+            delivering.push(unit.offset);
+            actions.push(deliver(
+                &self.catalogue,
+                &self.turn,
+                level,
+                unit.offset,
+                timer.and_then(Result::ok).unwrap_or(message),
+            ));
+        }
+        self.schedule.delays.read_done(level, next, &delivering, wait);
+    }
+}
+
+impl Leadership {
+    /// Whether what is not here may be at the master for which a slave acts, or at the member that is to lead instead of this one.
+    pub(crate) fn others_may_have_more(&self, turn: &Turn) -> bool {
+        turn.is_slave() || self.in_group().is_some_and(Member::leaves_some_behind)
+    }
+}
+
+/// Whether a message is a retry that a reset or a deletion has discarded while it waited in a delay level or a timer.
+fn is_discarded_retry(catalogue: &Catalogue, target: &str, message: &RecordView<'_>) -> bool {
+    topic_name::is_retry(target)
+        && catalogue
+            .topics
+            .get(target)
+            .is_some_and(|(topic, config)| !RetryFilter::of_pull_group(topic, &config.attributes).accepts(message))
+}
+
+/// A message is not here any more.
+fn not_found(schedule: &mut Schedule, leadership: &Leadership, turn: &Turn, level: usize, offset: QueueOffset) {
+    if leadership.others_may_have_more(turn) {
+        schedule.delays.not_found(level, offset);
+    }
+}
+
+/// The timer that replaces a message whose file retention wants before it can be delivered. A copy in the level's own
+/// queue would start its delay again.
+fn as_timer(catalogue: &Catalogue, turn: &Turn, record: &Bytes, due: Due) -> Option<Result<NewMessage, Undelivered>> {
+    let (now, expiring) = (turn.time, turn.view.expiring().filter(|_| turn.config.timers.enabled && !turn.is_slave())?);
+    let time = match due {
+        Due::Now if turn.view.room_for_pending() > 0 => return None,
+        Due::Now => now.wall,
+        Due::At(due) => due.wall.min(now.wall.plus(due.steady.since(now.steady))),
+    };
+    RecordView::parse(record, BodyCrc::Trust).ok().filter(|record| record.physical_offset < expiring)?;
+    let mut timer = due_message(catalogue, turn, record);
+    if let Ok(message) = &mut timer {
+        enqueue::wait_until(turn, message, time);
+        if message.properties.len() > properties::LENGTH_MAX {
+            return None;
+        }
+    }
+    Some(timer)
+}
+
+/// A master stores the message; a slave that acts for it has another master do that.
+fn deliver(catalogue: &Catalogue, turn: &Turn, level: usize, offset: QueueOffset, mut message: NewMessage) -> Action {
+    property_limit::fit(&mut message);
+    if turn.is_slave() {
+        let then = AfterEscape::Delayed { level, offset };
+        return escape(catalogue, message, then);
+    }
+    let then = AfterAppend::Delayed { level, offset, topic: Arc::clone(&message.topic) };
+    Action::Append { messages: Append { messages: smallvec::smallvec![message] }, then }
+}
+
+/// Has another master store a message.
+pub(crate) fn escape(catalogue: &Catalogue, message: NewMessage, then: AfterEscape) -> Action {
+    let queues = catalogue.topics.get(&message.topic).map_or(1, |(_, config)| config.write_queue_nums);
+    Action::Escape { message: Box::new(message), queues, then }
+}
+
+/// Another master has stored the message, or none has.
+pub(crate) fn escaped(
+    transactions: &mut Transactions,
+    schedule: &mut Schedule,
+    stats: &mut Stats,
+    turn: &Turn,
+    then: AfterEscape,
+    result: Result<(), String>,
+    actions: &mut Vec<Action>,
+) {
+    match (then, result) {
+        (AfterEscape::Half { generation, offset }, result) => {
+            transactions.handed_over(turn, (generation, offset), result);
+        }
+        (AfterEscape::Timer(message), result) => {
+            if let Err(error) = &result {
+                tracing::warn!(broker = %turn.identity, topic = %message.topic, error, "timer not delivered yet, and later ones wait for it");
+            }
+            schedule.timers.escaped(turn.time.steady, *message, result.is_ok());
+        }
+        (AfterEscape::Delayed { level, offset }, Ok(())) => {
+            // Its bytes are counted where it is stored.
+            stats.handed_out(turn.time.steady, &schedule.topic, &schedule.group, 1, 0);
+            schedule.delays.taken(turn.time, level, offset);
+        }
+        (AfterEscape::Delayed { level, offset }, Err(error)) => {
+            tracing::warn!(broker = %turn.identity, level, %offset, error, "delayed message not delivered yet");
+            schedule.delays.failed(turn.time, level, offset);
+        }
+        (AfterEscape::SendBack { to, group, topic, dead }, Ok(())) => {
+            stats.given_back(turn.time.steady, &topic, &group, dead);
+            actions.push(Action::Reply { to, response: requests::ok() });
+        }
+        (AfterEscape::SendBack { to, group, topic, dead }, Err(reason)) => {
+            let error = Error::NoMasterNear { broker: turn.config.addresses.client.to_string(), reason };
+            if dead {
+                send_back::warn_of_dead_letter(turn, &topic, &group, &error);
+            }
+            actions.push(Action::Reply { to, response: error.to_response() });
+        }
+    }
+}
+
+/// Counts a delivery as Java does: taken out of the schedule topic by a group of the system, and put into its real topic,
+/// retry topics included (`ScheduleMessageService.PutResultProcess.onSuccess`).
+pub(crate) fn count_delivery(
+    catalogue: &Catalogue,
+    schedule: &Schedule,
+    stats: &mut Stats,
+    turn: &Turn,
+    topic: &Arc<str>,
+    appended: &Appended,
+) {
+    // It is counted when the timer that replaces it is delivered.
+    if **topic == *topic_name::WHEEL_TIMER {
+        return;
+    }
+    // The interned name: a name of its own for every message would keep as many alive.
+    let topic = catalogue.topics.get(topic).map_or(topic, |(name, _)| name).clone();
+    stats.appended(turn.time.steady, &topic, Some(MessageKind::Delay), appended);
+    let (messages, bytes) = (appended.physical.len() as u64, appended.bytes());
+    stats.handed_out(turn.time.steady, &schedule.topic, &schedule.group, messages, bytes);
+}
+
+/// Why a waiting message is not delivered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Undelivered {
+    /// The deletion of its topic is not confirmed yet.
+    NotYet,
+    /// Its topic was deleted after it was sent, or it is a retry that was discarded.
+    Cancelled,
+    /// It is damaged, or names no destination.
+    Unreadable,
+}
+
+/// The message as it is delivered. Its properties stay as they are, as in Java: DELAY, REAL_TOPIC and REAL_QID too.
+pub(crate) fn due_message(catalogue: &Catalogue, turn: &Turn, record: &Bytes) -> Result<NewMessage, Undelivered> {
+    let message = RecordView::parse(record, BodyCrc::Trust).map_err(|_| Undelivered::Unreadable)?;
+    let queue = message.property(key::REAL_QUEUE_ID).and_then(|queue| queue.parse().ok()).map(QueueId);
+    let (topic, queue) = message.property(key::REAL_TOPIC).zip(queue).ok_or(Undelivered::Unreadable)?;
+    let destination = catalogue.destination(turn, topic, queue, message.physical_offset);
+    let queue = destination.map_err(|_| Undelivered::NotYet)?.ok_or(Undelivered::Cancelled)?;
+    if is_discarded_retry(catalogue, topic, &message) {
+        return Err(Undelivered::Cancelled);
+    }
+    // A store of Java's may have come from a cluster of another name.
+    let is_of_pop = topic.starts_with(topic_name::REVIVE_LOG_PREFIX);
+    Ok(NewMessage {
+        topic: if is_of_pop { topic_name::revive_topic(&turn.identity.cluster).into() } else { topic.into() },
+        queue,
+        flag: message.flag,
+        sys_flag: message.sys_flag,
+        born: message.born_timestamp,
+        born_host: message.born_host,
+        store_host: turn.store_host(),
+        reconsume_times: message.reconsume_times,
+        prepared_transaction_offset: PhysicalOffset(0),
+        properties: record.slice_ref(message.properties),
+        body: record.slice_ref(message.body),
+    })
+}
+
+#[cfg(test)]
+#[expect(clippy::disallowed_methods, reason = "the test damages a file")]
+mod tests {
+    use std::fs::File;
+    use std::os::unix::fs::FileExt;
+
+    use crate::broker::testing::Bench;
+    use crate::protocol::ids::{QueueId, QueueOffset};
+    use crate::protocol::topic_name::SCHEDULE;
+    use crate::quorum::testing::leader;
+    use crate::store::Patience;
+
+    /// Of two delayed messages the first is damaged. Where the level goes on after a restart, or at the next leader.
+    fn goes_on(in_group: bool) -> String {
+        let mut bench = Bench::new();
+        bench.create_topic("t");
+        for body in ["one", "two"] {
+            assert_eq!(bench.produce("t", 0, body, "DELAY\u{1}1\u{2}").code, 0);
+        }
+        let first = bench.machine.store.view().queue_unit(SCHEDULE, QueueId(0), QueueOffset(0), Patience::MayBlock);
+        let body = first.unwrap().unwrap().physical + 88;
+        let file = bench.machine.core.turn.config.store.commit_log.join("00000000000000000000");
+        File::options().write(true).open(file).unwrap().write_all_at(b"0", body.0.unsigned_abs()).unwrap();
+        if in_group {
+            (bench.machine.core.leadership.log, _) = leader(bench.now.steady.plus(1_000), 3);
+        }
+        bench.pass(1_000);
+        let view = bench.machine.store.view();
+        assert_eq!(view.queue_range("t", QueueId(0)).max, QueueOffset(1), "only the whole one comes");
+        bench.machine.core.schedule.delays.flushed(view.log_range().1);
+        String::from_utf8(bench.machine.core.schedule.delays.to_json()).unwrap()
+    }
+
+    #[test]
+    fn the_next_leader_begins_with_the_delayed_message_that_is_damaged_here() {
+        let table = |in_group: bool| goes_on(in_group).split_once("offsetTable").unwrap().1.to_owned();
+        // Nobody else has what a broker without a group lacks.
+        assert_eq!([true, false].map(table), ["\":{}}", "\":{\"1\":2}}"]);
+    }
+}

@@ -1,0 +1,4 @@
+//! Delay levels (Java: `ScheduleMessageService`).
+
+pub(crate) mod handler;
+pub mod levels;

@@ -1,0 +1,131 @@
+//! Whether the next timers may be delivered. One batch is under way at a time, and the next is chosen when the wheel can know of it: when its progress
+//! is dispatched, or all of its messages have escaped.
+
+use super::recent_recalls::RecentRecalls;
+use crate::broker::engine::context::Turn;
+use crate::protocol::ids::{Moment, PhysicalOffset};
+use crate::store::NewMessage;
+use crate::store::timers::{Delivery, Heard, Progress};
+
+/// The pause after a delivery that has failed.
+const RETRY_MILLIS: i64 = 1_000;
+/// For so long a leader whose log is damaged leaves timers to the member that is to take over.
+const SUCCESSOR_MILLIS: i64 = 10_000;
+/// So often a slave with timers asks its master how far it is.
+const ASK_MILLIS: i64 = 1_000;
+
+/// The delivery of timers at one broker.
+#[derive(Debug, Default)]
+pub struct TimerDelivery {
+    /// What its role has it do.
+    duty: Option<Delivery>,
+    /// The log below may have progress, of this broker or of the one that led before.
+    awaited: PhysicalOffset,
+    paused_until: Option<Moment>,
+    waits_since: Option<Moment>,
+    /// Of the batch that escapes: what is done with it, its messages that are to be sent, and how many are on their way.
+    escaping: Option<Progress>,
+    unsent: Vec<NewMessage>,
+    under_way: usize,
+    heard: Vec<Heard>,
+    /// The wheel was told of timers that its checkpoint does not show yet.
+    pub is_wheel_behind: bool,
+    asks_at: Option<Moment>,
+    /// The latest recalls of this duty. After a change of the duty the log may have lost them.
+    pub recalls: RecentRecalls,
+}
+
+impl TimerDelivery {
+    /// `duty`, when nothing stands in its way.
+    pub fn delivery(&mut self, turn: &Turn, duty: Option<Delivery>) -> Option<Delivery> {
+        let end = turn.view.log_range().1;
+        if duty != self.duty {
+            (self.duty, self.awaited, self.escaping, self.unsent) = (duty, end, None, Vec::new());
+            self.recalls = RecentRecalls::default();
+        }
+        let is_idle = self.paused_until.is_none() && self.escaping.is_none() && self.under_way == 0;
+        duty.filter(|_| is_idle && turn.view.dispatched() >= self.awaited.min(end))
+    }
+
+    /// What could be written of a batch is in the log up to `end`.
+    pub fn appended(&mut self, end: PhysicalOffset) {
+        self.awaited = end;
+    }
+
+    /// A batch cannot be delivered now.
+    pub fn pause(&mut self, now: Moment) {
+        self.paused_until = Some(now.plus(RETRY_MILLIS));
+    }
+
+    /// Whether a leader that may lack timers holds the others back: its progress would tell every member to forget them.
+    pub fn waits_for_successor(&mut self, now: Moment) -> bool {
+        let waits = now.since(*self.waits_since.get_or_insert(now)) < SUCCESSOR_MILLIS;
+        if waits {
+            self.pause(now);
+        }
+        waits
+    }
+
+    /// Other masters are to store a batch.
+    pub fn escape(&mut self, messages: Vec<NewMessage>, progress: Progress) {
+        (self.unsent, self.escaping) = (messages, Some(progress));
+        self.finish_escape();
+    }
+
+    /// Ends a pause that is over. The messages to send now; [`TimerDelivery::escaped`] follows for each.
+    pub fn to_escape(&mut self, now: Moment) -> Vec<NewMessage> {
+        self.paused_until.take_if(|until| *until <= now);
+        if self.paused_until.is_some() {
+            return Vec::new();
+        }
+        self.under_way += self.unsent.len();
+        std::mem::take(&mut self.unsent)
+    }
+
+    /// Another master has stored a message, or none has.
+    pub fn escaped(&mut self, now: Moment, message: NewMessage, is_stored: bool) {
+        self.under_way -= 1;
+        if !is_stored && self.escaping.is_some() {
+            self.unsent.push(message);
+            self.pause(now);
+        }
+        self.finish_escape();
+    }
+
+    fn finish_escape(&mut self) {
+        if self.under_way == 0 && self.unsent.is_empty() {
+            self.heard.extend(self.escaping.take().map(Heard::from));
+        }
+    }
+
+    /// Whether no message is on its way, and the wheel knows of all batches that are done.
+    #[must_use]
+    pub fn is_settled(&self) -> bool {
+        self.under_way == 0 && self.heard.is_empty() && !self.is_wheel_behind
+    }
+
+    /// Another broker has delivered timers.
+    pub fn hear(&mut self, heard: Heard) {
+        self.heard.push(heard);
+    }
+
+    /// What the wheel is to hear.
+    pub fn take_heard(&mut self) -> Option<Heard> {
+        self.heard.pop()
+    }
+
+    /// Whether it is time to ask the master, for a slave that `follows` one.
+    pub fn asks_master(&mut self, turn: &Turn, follows: bool) -> bool {
+        let now = turn.time.steady;
+        let asks = follows && turn.view.has_timers();
+        let is_time = asks && self.asks_at.is_none_or(|at| at <= now);
+        self.asks_at = if is_time { Some(now.plus(ASK_MILLIS)) } else { self.asks_at.filter(|_| asks) };
+        is_time
+    }
+
+    /// When there is something to do without any event.
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<Moment> {
+        self.paused_until.into_iter().chain(self.asks_at).min()
+    }
+}

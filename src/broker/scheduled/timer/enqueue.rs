@@ -1,0 +1,56 @@
+//! How a message becomes a timer (Java: `HookUtils.transformTimerMessage`).
+
+use crate::broker::engine::context::Turn;
+use crate::broker::error::Error;
+use crate::protocol::ids::{Millis, QueueId};
+use crate::protocol::properties::{self, key};
+use crate::protocol::{timer, topic_name};
+use crate::store::NewMessage;
+
+/// Moves a message that names a time of delivery to the timer topic, and returns its slot. One that names none, whose time has passed, or that
+/// has waited for it already (it is sent again by a consumer) stays as it is.
+///
+/// # Errors
+/// Timers are switched off, the time is no number or too far away, or its slot is congested.
+pub fn hold(turn: &Turn, message: &mut NewMessage) -> Result<Option<Millis>, Error> {
+    let (options, now) = (&turn.config.timers, turn.time.wall);
+    let given = timer::Properties::of(&message.properties);
+    // A delay level goes before a time, as in Java.
+    let waits_already = matches!(&*message.topic, topic_name::WHEEL_TIMER | topic_name::SCHEDULE);
+    if !given.names_time() || given.slot.is_some() || waits_already {
+        return Ok(None);
+    }
+    if !options.enabled {
+        return Err(Error::TimerDisabled);
+    }
+    let illegal = |reason: &str| Error::MessageIllegal { reason: format!("timer message illegal, {reason}") };
+    let time = given.time(now).ok_or_else(|| illegal("its delay or time of delivery is no whole number"))?;
+    if time <= now {
+        return if given.recalls.is_some() { Err(illegal("what it is to delete is due already")) } else { Ok(None) };
+    }
+    if time.since(now) > options.delay_max_millis {
+        let (delay, max) = (time.since(now), options.delay_max_millis);
+        return Err(illegal(&format!("its delay of {delay}ms is above the max delay {max}ms (timerMaxDelaySec)")));
+    }
+    let slot = timer::slot_of(time, options.precision_millis);
+    if given.recalls.is_none() && turn.view.timers().is_some_and(|wheel| wheel.congested.binary_search(&slot).is_ok()) {
+        return Err(Error::TimerCongested { max: options.slot_max });
+    }
+    Ok(Some(wait_until(turn, message, time)))
+}
+
+/// Moves a message to the timer topic, whatever the time, and returns its slot.
+pub fn wait_until(turn: &Turn, message: &mut NewMessage, time: Millis) -> Millis {
+    let slot = timer::slot_of(time, turn.config.timers.precision_millis);
+    put_in_slot(message, slot);
+    slot
+}
+
+/// Moves a message to this slot of the timer topic.
+pub fn put_in_slot(message: &mut NewMessage, slot: Millis) {
+    let mut text = String::from_utf8_lossy(&message.properties).into_owned();
+    properties::set(&mut text, key::TIMER_OUT_MS, itoa::Buffer::new().format(slot.0));
+    properties::set(&mut text, key::REAL_TOPIC, &message.topic);
+    properties::set(&mut text, key::REAL_QUEUE_ID, itoa::Buffer::new().format(message.queue.0));
+    (message.topic, message.queue, message.properties) = (topic_name::WHEEL_TIMER.into(), QueueId(0), text.into());
+}

@@ -1,0 +1,201 @@
+//! Timers that the store's wheel says are due go to their real topics: into the own log between two records of progress, or from a slave that
+//! acts for its master to other masters.
+
+use std::sync::Arc;
+
+use smallvec::smallvec;
+
+use crate::broker::engine::action::{Action, AfterAppend, AfterCall, AfterEscape};
+use crate::broker::engine::context::Turn;
+use crate::broker::engine::core::Core;
+use crate::broker::error::Error;
+use crate::broker::ha::Leadership;
+use crate::broker::ha::dledger::metadata_record::system_message;
+use crate::broker::metadata::Catalogue;
+use crate::broker::metrics::stats::{MessageKind, Stats};
+use crate::broker::scheduled::Schedule;
+use crate::broker::scheduled::delay::handler::{Undelivered, due_message, escape};
+use crate::broker::send::property_limit;
+use crate::protocol::codes::{request, response};
+use crate::protocol::command::Command;
+use crate::protocol::ids::{Millis, Now, QueueId};
+use crate::protocol::properties::{self, key};
+use crate::protocol::record::{BodyCrc, RecordView};
+use crate::protocol::topic_name;
+use crate::store::timers::{self, Delivery, Due, DueTimer, Heard, Progress};
+use crate::store::{Append, Appended, NewMessage};
+
+impl Core {
+    pub(crate) fn timers_due(&mut self, now: Now, due: Due, actions: &mut Vec<Action>) {
+        let now = self.elapse(now);
+        if timer_delivery(&mut self.schedule, &self.leadership, &self.turn) != Some(due.delivery) {
+            return;
+        }
+        if let Some(member) = &mut self.leadership.log.member {
+            if due.lacks_some {
+                member.lacks_message();
+            }
+            if member.leaves_some_behind() && self.schedule.timers.waits_for_successor(self.turn.time.steady) {
+                return;
+            }
+        }
+        let messages: Vec<_> =
+            due.timers.iter().map(|timer| timer_message(&self.catalogue, &self.turn, timer)).collect();
+        // The space is checked here for the whole batch, since its progress must not be stored without its messages.
+        let frees_file = self.turn.view.expiring().is_some() && due.timers.iter().all(|timer| timer.waits_on);
+        let before_last: usize = due.timers.iter().rev().skip(1).map(|timer| timer.record.len()).sum();
+        let fits = (before_last as u64) < self.turn.view.room_for_pending();
+        let has_room = due.delivery == Delivery::Escape || fits || frees_file;
+        if !has_room || messages.iter().any(|message| matches!(message, Err(Undelivered::NotYet))) {
+            return self.schedule.timers.pause(self.turn.time.steady);
+        }
+        let messages: Vec<_> = messages.into_iter().flatten().collect();
+        if due.delivery == Delivery::Escape {
+            return self.schedule.timers.escape(messages, due.progress);
+        }
+        // A write that fails takes all that follows it, so the progress is never there without its messages.
+        let record = |progress: &Progress| {
+            system_message(
+                topic_name::TIMER_PROGRESS,
+                now,
+                self.turn.store_host(),
+                String::new(),
+                progress.encode().into(),
+            )
+        };
+        let opening = (!messages.is_empty()).then(|| NewMessage { flag: timers::OPENS_BATCH, ..record(&due.before) });
+        actions.extend(opening.into_iter().chain(messages).chain([record(&due.progress)]).map(|message| {
+            let then = AfterAppend::Timer { topic: Arc::clone(&message.topic) };
+            Action::Append { messages: Append { messages: smallvec![message] }, then }
+        }));
+    }
+}
+
+/// How this broker would deliver timers now.
+pub(crate) fn timer_delivery(schedule: &mut Schedule, leadership: &Leadership, turn: &Turn) -> Option<Delivery> {
+    let duty = leadership.delivers(turn).then(|| if turn.is_slave() { Delivery::Escape } else { Delivery::Append });
+    schedule.timers.delivery(turn, duty)
+}
+
+/// Tries escapes again that have failed, and asks the master how far it is: one of Java does not say so in its log.
+pub(crate) fn keep_timers(
+    catalogue: &Catalogue,
+    schedule: &mut Schedule,
+    leadership: &Leadership,
+    turn: &Turn,
+    actions: &mut Vec<Action>,
+) {
+    // Who may be elected goes by the log where it can: the master may be further than what survives it.
+    let asks =
+        leadership.replica().map_or(leadership.in_group().is_none(), |replica| replica.for_links().master_is_java);
+    let follows = turn.is_slave() && asks && leadership.replicas.following.is_some();
+    if schedule.timers.asks_master(turn, follows) {
+        let command = Command { code: request::GET_TIMER_CHECK_POINT, ..Command::default() };
+        actions.push(Action::AskSource { command, then: AfterCall::Timers });
+    }
+    for message in schedule.timers.to_escape(turn.time.steady) {
+        actions.push(escape(catalogue, message.clone(), AfterEscape::Timer(Box::new(message))));
+    }
+}
+
+/// Another member has answered code 60.
+pub(crate) fn timers_told(schedule: &mut Schedule, answer: &Command) {
+    if answer.code == response::SUCCESS
+        && let Some(heard) = Heard::decode(&answer.body.to_bytes())
+    {
+        schedule.timers.hear(heard);
+    }
+}
+
+pub(crate) fn timer_appended(
+    schedule: &mut Schedule,
+    stats: &mut Stats,
+    turn: &Turn,
+    topic: &Arc<str>,
+    result: Result<Appended, Error>,
+) {
+    schedule.timers.appended(turn.view.log_range().1);
+    let broker = &turn.identity;
+    match (&**topic, result) {
+        (topic_name::TIMER_PROGRESS, Ok(_)) => {}
+        (topic_name::TIMER_PROGRESS, Err(error)) => {
+            tracing::warn!(%broker, %error, "timers not delivered yet");
+            schedule.timers.pause(turn.time.steady);
+        }
+        (_, Ok(appended)) => stats.appended(turn.time.steady, topic, Some(MessageKind::Delay), &appended),
+        (_, Err(error)) if error.code() == response::MESSAGE_ILLEGAL => {
+            tracing::error!(%broker, %topic, %error, "a timer is lost: the log does not take its message");
+        }
+        (_, Err(_)) => {}
+    }
+}
+
+/// The message as it is delivered, or appended to wait on.
+fn timer_message(catalogue: &Catalogue, turn: &Turn, timer: &DueTimer) -> Result<NewMessage, Undelivered> {
+    let record = RecordView::parse(&timer.record, BodyCrc::Trust).map_err(|_| Undelivered::Unreadable)?;
+    let is_allowed = |topic: &str| !topic_name::is_forbidden_to_send(topic) && topic != topic_name::WHEEL_TIMER;
+    let mut message = match due_message(catalogue, turn, &timer.record) {
+        Ok(message) if is_allowed(&message.topic) => message,
+        // A recall stays in force until its slot is over, whatever happens to its topic.
+        Err(Undelivered::Cancelled) if timer.waits_on && record.property(key::TIMER_DEL_UNIQKEY).is_some() => {
+            NewMessage::of_record(&record, &timer.record)
+        }
+        Err(reason @ (Undelivered::NotYet | Undelivered::Cancelled)) => return Err(reason),
+        Ok(_) | Err(Undelivered::Unreadable) => {
+            tracing::warn!(broker = %turn.identity, position = %record.physical_offset, "a timer names no topic to go to");
+            return Err(Undelivered::Unreadable);
+        }
+    };
+    message.prepared_transaction_offset = timers::origin(record.physical_offset);
+    if timer.waits_on {
+        (message.topic, message.queue) = (topic_name::WHEEL_TIMER.into(), QueueId(0));
+    } else {
+        if let Some(stamped) = stamped(&record, turn.time.wall) {
+            message.properties = stamped.into();
+        }
+        property_limit::fit(&mut message);
+    }
+    Ok(message)
+}
+
+/// The properties with the times at which the timer came and went, as Java adds them; none when they are not UTF-8.
+fn stamped(record: &RecordView<'_>, now: Millis) -> Option<String> {
+    let mut text = str::from_utf8(record.properties).ok()?.to_owned();
+    properties::set(&mut text, key::TIMER_ENQUEUE_MS, itoa::Buffer::new().format(record.store_timestamp.0));
+    properties::set(&mut text, key::TIMER_DEQUEUE_MS, itoa::Buffer::new().format(now.0));
+    Some(text)
+}
+
+#[cfg(test)]
+#[expect(clippy::disallowed_methods, reason = "the test damages a file")]
+mod tests {
+    use std::fs::File;
+    use std::os::unix::fs::FileExt;
+
+    use super::*;
+    use crate::broker::testing::Bench;
+    use crate::quorum::testing::leader;
+
+    /// Of two timers the first is damaged. How many come, and whether the log says that they are done with.
+    fn goes_on(in_group: bool) -> (i64, bool) {
+        let mut bench = Bench::new();
+        bench.create_topic("t");
+        for body in ["one", "two"] {
+            assert_eq!(bench.produce("t", 0, body, "TIMER_DELAY_SEC\u{1}1\u{2}").code, 0);
+        }
+        bench.pass(100);
+        let file = bench.machine.core.turn.config.store.commit_log.join("00000000000000000000");
+        File::options().write(true).open(file).unwrap().write_all_at(b"0", 88).unwrap();
+        if in_group {
+            (bench.machine.core.leadership.log, _) = leader(bench.now.steady.plus(900), 3);
+        }
+        bench.pass(900);
+        let end = |topic| bench.machine.store.view().queue_range(topic, QueueId(0)).max.0;
+        (end("t"), end(topic_name::TIMER_PROGRESS) > 0)
+    }
+
+    #[test]
+    fn a_timer_that_is_damaged_here_is_left_to_the_next_leader() {
+        assert_eq!([true, false].map(goes_on), [(0, false), (1, true)]);
+    }
+}

@@ -1,0 +1,235 @@
+//! RECALL_MESSAGE (370): a producer takes a timer message back (Java: `RecallMessageProcessor`).
+//!
+//! The recall is a timer of its own in the slot of the message, so it works however old the message is.
+//!
+//! ```text
+//! checks -> index: recalled or delivered before? -> checks again -> append, or nothing for a repetition -> response
+//! ```
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use smallvec::smallvec;
+
+use crate::broker::engine::action::{Action, AfterAppend, RequestId};
+use crate::broker::engine::context::Turn;
+use crate::broker::engine::core::{Client, Core};
+use crate::broker::engine::event::Event;
+use crate::broker::engine::scan::Scan;
+use crate::broker::error::Error;
+use crate::broker::metadata::Catalogue;
+use crate::broker::requests::{check_needs, ok};
+use crate::broker::responses::handler::answer_repetition;
+use crate::broker::responses::waiters::Goal;
+use crate::broker::responses::{After, Answer};
+use crate::broker::scheduled::timer::enqueue;
+use crate::broker::scheduled::timer::recent_recalls::Recent;
+use crate::protocol::codes::request;
+use crate::protocol::command::Command;
+use crate::protocol::headers::send::{RecallRequest, RecallResponse};
+use crate::protocol::ids::{Millis, PhysicalOffset, QueueId};
+use crate::protocol::properties::{self, key};
+use crate::protocol::recall::RecallHandle;
+use crate::protocol::record::{BodyCrc, RecordView};
+use crate::protocol::requests::Needs;
+use crate::protocol::sys_flag::perm;
+use crate::protocol::topic_name;
+use crate::store::{Append, Appended, KeyQuery, NewMessage, Patience, ReadError, View};
+
+const TAG: &str = "_RECALL_TAG_";
+
+/// A request that has passed its checks.
+#[derive(Clone, Debug)]
+pub struct Recall {
+    to: RequestId,
+    handle: RecallHandle,
+    client: SocketAddr,
+    producer_group: String,
+}
+
+/// What the index knows of the timer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fate {
+    /// Nothing: it waits, or the index is switched off.
+    Unknown,
+    /// It was recalled before.
+    Recalled,
+    /// It was delivered, by a clock that was ahead of the present one.
+    Delivered,
+}
+
+/// What the producer of a timer in this slot is given; none for what a consumer sends again.
+pub(crate) fn handle(turn: &Turn, topic: &str, slot: Millis, unique_key: &str) -> Option<Box<str>> {
+    let (broker, time) = (turn.identity.name.clone(), slot.plus(1));
+    let handle = RecallHandle { topic: topic.to_owned(), broker, time, unique_key: unique_key.to_owned() };
+    (!topic_name::is_retry(topic)).then(|| handle.encode().into())
+}
+
+/// Checks a recall and has its timer looked up; [`looked_up`] follows.
+pub(crate) fn recall(
+    catalogue: &Catalogue,
+    turn: &Turn,
+    to: RequestId,
+    client: &Client,
+    command: &Command,
+) -> Result<Action, Error> {
+    let header = RecallRequest::decode(&command.ext)?;
+    let handle = check(catalogue, turn, &header)?;
+    let producer_group = header.producer_group.filter(|group| topic_name::has_legal_characters(group));
+    let producer_group = producer_group.unwrap_or_default().to_owned();
+    Ok(Action::Scan(Arc::new(Recall { to, handle, client: client.remote, producer_group })))
+}
+
+/// The index was asked: the recall is appended, unless that has happened before.
+pub(in crate::broker) fn looked_up(core: &mut Core, recall: Box<Recall>, fate: Fate, actions: &mut Vec<Action>) {
+    let Core { catalogue, leadership, answers, schedule, turn, .. } = core;
+    let (to, key, recent) = (recall.to, recall.key(), &mut schedule.timers.recalls);
+    let goal = check_needs(catalogue, leadership, answers, turn, request::RECALL_MESSAGE, Needs::Write)
+        .and_then(|()| leadership.goal(turn, true));
+    let refusal = match (goal, recent.get(&key)) {
+        (Err(error), _) => error,
+        // The append of the first recall may still fail.
+        (Ok(_), Some(Recent::Unwritten)) => return actions.push(Action::Scan(Arc::<Recall>::from(recall))),
+        (Ok(_), Some(Recent::Written)) => return repeat(core, &recall, actions),
+        (Ok(_), None) if fate == Fate::Recalled => return repeat(core, &recall, actions),
+        (Ok(_), None) if fate == Fate::Delivered || recall.handle.time <= turn.time.wall => due_already(),
+        (Ok(goal), None) => {
+            recent.begin(&key);
+            let messages = Append { messages: smallvec![recall.message(turn)] };
+            return actions.push(Action::Append { messages, then: AfterAppend::Recall { recall, goal } });
+        }
+    };
+    actions.push(Action::Reply { to, response: refusal.to_response() });
+}
+
+fn repeat(core: &mut Core, recall: &Recall, actions: &mut Vec<Action>) {
+    let response = recall.response(&core.turn);
+    answer_repetition(core, recall.to, response, actions);
+}
+
+/// The recall is in the log, or not.
+pub(in crate::broker) fn appended(
+    core: &mut Core,
+    recall: &Recall,
+    goal: Goal,
+    result: Result<Appended, Error>,
+    actions: &mut Vec<Action>,
+) {
+    core.schedule.timers.recalls.finish(&recall.key(), result.is_ok());
+    let answer = match result {
+        Ok(Appended { end, .. }) => {
+            Answer { response: recall.response(&core.turn), after: After::Stored { goal, end } }
+        }
+        Err(error) => error.to_response().into(),
+    };
+    core.answer(recall.to, answer, actions);
+}
+
+fn due_already() -> Error {
+    Error::RecallIllegal { reason: "timestamp invalid: the message is due already".to_owned() }
+}
+
+fn check(catalogue: &Catalogue, turn: &Turn, header: &RecallRequest<'_>) -> Result<RecallHandle, Error> {
+    let options = &turn.config.timers;
+    if !options.recall {
+        return Err(Error::RecallDisabled);
+    }
+    if !options.recall_when_read_only && !perm::is_writable(i32::from(turn.config.requests.permission)) {
+        return Err(Error::RecallReadOnly);
+    }
+    catalogue.topic(header.topic)?;
+    let illegal = |reason: String| Error::RecallIllegal { reason };
+    let handle = RecallHandle::decode(header.recall_handle).map_err(|error| illegal(error.to_string()))?;
+    let left = handle.time.since(turn.time.wall);
+    Err(illegal(if handle.topic != header.topic {
+        format!("topic not match: the handle is one of {}", handle.topic)
+    } else if handle.broker != turn.identity.name {
+        format!("the handle is one of the broker {}", handle.broker)
+    } else if left <= 0 {
+        return Err(due_already());
+    } else if left > options.delay_max_millis {
+        "timestamp invalid: it is further away than timerMaxDelaySec".to_owned()
+    } else if !options.enabled {
+        return Err(Error::TimerDisabled);
+    } else {
+        return Ok(handle);
+    }))
+}
+
+impl Recall {
+    /// The slot of the timer, as the handle has it: `timerPrecisionMs` may have changed since.
+    fn slot(&self) -> Millis {
+        self.handle.time.plus(-1)
+    }
+
+    /// What the index finds it by. The timer itself is not found by this key, so an ordinary recall reads no record.
+    fn key(&self) -> String {
+        format!("{}+{}+{}", self.slot(), self.handle.topic, self.handle.unique_key)
+    }
+
+    fn message(&self, turn: &Turn) -> NewMessage {
+        let RecallHandle { topic, time, unique_key, .. } = &self.handle;
+        let recalled =
+            if turn.config.timers.topic_in_recall_key { format!("{topic}+{unique_key}") } else { unique_key.clone() };
+        let properties = properties::from_pairs([
+            (key::TAGS, TAG),
+            (key::KEYS, &self.key()),
+            (key::TIMER_DEL_UNIQKEY, &recalled),
+            (key::UNIQ_KEY, unique_key),
+            (key::TIMER_DELIVER_MS, &time.to_string()),
+            (key::PRODUCER_GROUP, &self.producer_group),
+        ]);
+        let mut message = NewMessage {
+            topic: topic.as_str().into(),
+            queue: QueueId(0),
+            flag: 0,
+            sys_flag: 0,
+            born: turn.time.wall,
+            born_host: self.client,
+            store_host: turn.store_host(),
+            reconsume_times: 0,
+            prepared_transaction_offset: PhysicalOffset(0),
+            properties: properties.into(),
+            body: Bytes::from_static(b"0"),
+        };
+        enqueue::put_in_slot(&mut message, self.slot());
+        message
+    }
+
+    fn response(&self, turn: &Turn) -> Command {
+        let mut response = ok();
+        RecallResponse { msg_id: &self.handle.unique_key }.encode(&mut response.ext);
+        response.ext.set_text(key::MSG_REGION, &turn.config.requests.region_id);
+        response
+    }
+
+    /// Whether the index has a record of `topic` with this key that has waited in the timer's slot.
+    fn is_indexed(&self, view: &View, topic: &str, key: &str) -> Result<bool, ReadError> {
+        let query = KeyQuery { topic, key, tag: false, max: usize::MAX, begin: Millis(0), end: Millis(i64::MAX) };
+        let (found, slot) = (view.query_key(&query).map_err(ReadError::Failed)?.records, self.slot().to_string());
+        let mut records = found.iter().filter_map(|bytes| RecordView::parse(bytes, BodyCrc::Trust).ok());
+        Ok(records.any(|record| record.property(key::TIMER_OUT_MS) == Some(&slot)))
+    }
+}
+
+impl Scan for Recall {
+    fn read(&self, view: &View, patience: Patience) -> Result<Event, ReadError> {
+        if patience == Patience::CachedOnly {
+            return Err(ReadError::WouldBlock);
+        }
+        let fate = if self.is_indexed(view, topic_name::WHEEL_TIMER, &self.key())? {
+            Fate::Recalled
+        } else if self.is_indexed(view, &self.handle.topic, &self.handle.unique_key)? {
+            Fate::Delivered
+        } else {
+            Fate::Unknown
+        };
+        Ok(Event::RecallLookedUp { recall: Box::new(self.clone()), fate })
+    }
+
+    /// A recall that is stored twice does no harm to messages.
+    fn failed(&self, _: String) -> Event {
+        Event::RecallLookedUp { recall: Box::new(self.clone()), fate: Fate::Unknown }
+    }
+}

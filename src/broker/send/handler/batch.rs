@@ -1,0 +1,62 @@
+//! The messages of a batch that need more than a place in the batch's queue: delayed ones, those of a lite topic, and received ones that are sent again.
+
+use std::sync::Arc;
+
+use crate::broker::engine::context::Turn;
+use crate::broker::error::Error;
+use crate::broker::metrics::stats::{MessageKind, Stats};
+use crate::broker::scheduled::Schedule;
+use crate::broker::scheduled::timer::enqueue;
+use crate::broker::send::{handler, resend};
+use crate::protocol::body::topic::TopicConfig;
+use crate::protocol::headers::send::SendRequest;
+use crate::protocol::properties::{Directives, key};
+use crate::store::{Appended, NewMessage};
+
+/// Whether a message of a batch with these properties is stored as it is.
+pub(super) fn is_plain(properties: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(properties);
+    let directives = Directives::of(&text);
+    !(waits(&directives) || directives.has_broker_properties || text.contains(key::LITE_TOPIC))
+}
+
+/// Whether a message is not to be delivered at once.
+pub(crate) fn waits(directives: &Directives<'_>) -> bool {
+    directives.prepares_transaction || directives.timed || directives.delay_level > 0
+}
+
+/// Treats a message of a batch as it would be treated alone.
+///
+/// # Errors
+/// It begins a transaction, for which the response to a batch has no fields, or its delay or lite topic is refused.
+pub(crate) fn route(
+    schedule: &Schedule,
+    turn: &Turn,
+    header: &SendRequest<'_>,
+    config: &TopicConfig,
+    message: &mut NewMessage,
+) -> Result<(), Error> {
+    if is_plain(&message.properties) {
+        return Ok(());
+    }
+    let given = String::from_utf8_lossy(&message.properties);
+    let mut text = resend::renewed(turn, header, &given).unwrap_or_else(|| given.into_owned());
+    let directives = Directives::of(&text);
+    if crate::broker::transactions::handler::begins(header, &directives)? {
+        return Err(Error::MessageIllegal { reason: "a batch cannot hold a message of a transaction".to_owned() });
+    }
+    let level = directives.delay_level;
+    crate::broker::lite::route(turn, config, &mut text)?;
+    handler::delay(schedule, level, &mut message.topic, &mut message.queue, &mut text);
+    message.properties = text.into();
+    enqueue::hold(turn, message).map(drop)
+}
+
+/// Counts each message of a batch for the topic that stores it; a delayed one counts for `sent_to` when it is delivered.
+pub(crate) fn count(stats: &mut Stats, turn: &Turn, sent_to: &str, topics: &[Arc<str>], appended: &Appended) {
+    let ends = appended.physical.iter().skip(1).chain([&appended.end]);
+    for (topic, (start, end)) in topics.iter().zip(appended.physical.iter().zip(ends)) {
+        let kind = if **topic == *sent_to { MessageKind::Normal } else { MessageKind::Delay };
+        stats.put(turn.time.steady, topic, Some(kind), 1, (*end - *start).unsigned_abs());
+    }
+}

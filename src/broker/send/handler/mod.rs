@@ -1,0 +1,435 @@
+//! SEND_MESSAGE (10), SEND_MESSAGE_V2 (310), SEND_BATCH_MESSAGE (320).
+//!
+//! ```text
+//! header -> checks (permission, name, topic or its creation, queue) -> message or batch -> Action::Append
+//!        -> appended -> answered at once, or when flushed (SYNC_FLUSH and WAIT)
+//! ```
+//! Rules: Java's `SendMessageProcessor` and `AbstractSendMessageProcessor`. Sends that need none of its special cases take a shorter way (plain.rs).
+
+mod batch;
+pub mod fast_path;
+pub mod reply;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use smallvec::{SmallVec, smallvec};
+
+use super::result::{Receipt, Whereabouts};
+use crate::broker::clients::Clients;
+use crate::broker::engine::action::{Action, AfterAppend, RequestId};
+use crate::broker::engine::context::Turn;
+use crate::broker::engine::core::{Client, Core};
+use crate::broker::error::Error;
+use crate::broker::metadata::Catalogue;
+use crate::broker::metadata::topics::NewTopic;
+use crate::broker::metrics::stats::{MessageKind, Stats};
+use crate::broker::responses::waiters::Goal;
+use crate::broker::responses::{After, Answer};
+use crate::broker::scheduled::Schedule;
+use crate::broker::scheduled::timer::enqueue;
+use crate::broker::send::property_limit;
+use crate::broker::send::unique_ids::UniqueIds;
+use crate::broker::transactions::Prepared;
+use crate::protocol::body::topic::TopicConfig;
+use crate::protocol::command::Command;
+use crate::protocol::headers::send::SendRequest;
+use crate::protocol::ids::{Millis, PhysicalOffset, QueueId};
+use crate::protocol::properties::{self, Directives, key};
+use crate::protocol::short_text::ShortText;
+use crate::protocol::sys_flag::{self, perm};
+use crate::protocol::topic_name;
+use crate::store::{Append, Appended, NewMessage};
+
+/// Topics of one byte of length; batches know no others.
+const BATCH_TOPIC_BYTES_MAX: usize = 127;
+
+/// A send whose messages are with the store.
+#[derive(Debug)]
+pub struct Sent {
+    /// Who waits.
+    pub to: RequestId,
+    /// The topic as stored.
+    pub topic: Arc<str>,
+    /// The topic of each message, for a batch with delayed messages; otherwise empty.
+    batch_topics: Vec<Arc<str>>,
+    /// `message_type` of the metrics.
+    pub kind: MessageKind,
+    /// The transaction that it begins.
+    half: Option<Prepared>,
+    receipt: Receipt,
+    /// What the answer waits for.
+    goal: Goal,
+}
+
+impl Core {
+    /// Handles a send; the answer follows the append.
+    pub(in crate::broker) fn send(
+        &mut self,
+        now: Millis,
+        to: RequestId,
+        client: &Client,
+        command: &mut Command,
+        actions: &mut Vec<Action>,
+    ) -> Result<(), Error> {
+        let header = SendRequest::decode(&command.ext)?;
+        let (topic, config) = check_send(&mut self.catalogue, &self.turn, now, &header, client)?;
+        let (messages, mut sent) = if header.batch {
+            self.batch(&header, to, client, command, topic, &config)?
+        } else {
+            self.single(now, &header, to, client, command, topic, &config)?
+        };
+        sent.receipt.spent = std::mem::take(&mut command.ext);
+        actions.push(Action::Append { messages, then: AfterAppend::Send(Box::new(sent)) });
+        Ok(())
+    }
+
+    fn single(
+        &mut self,
+        now: Millis,
+        header: &SendRequest<'_>,
+        to: RequestId,
+        client: &Client,
+        command: &Command,
+        topic: Arc<str>,
+        config: &TopicConfig,
+    ) -> Result<(Append, Sent), Error> {
+        let given = header.properties.unwrap_or_default();
+        let directives = Directives::of(given);
+        let was_stored = directives.has_broker_properties;
+        let renewed = was_stored.then(|| super::resend::renewed(&self.turn, header, given)).flatten();
+        let (given, directives) = renewed.as_deref().map_or((given, directives), |text| (text, Directives::of(text)));
+        let is_half = crate::broker::transactions::handler::begins(header, &directives)?;
+        let mut asked = if header.queue_id.0 < 0 { self.next_queue(config.write_queue_nums) } else { header.queue_id };
+        let mut properties = with_room_for_brokers(&self.turn, given);
+        crate::broker::lite::route(&self.turn, config, &mut properties)?;
+        let dead = redirect_retry(
+            &mut self.catalogue,
+            &self.clients,
+            &mut self.stats,
+            &self.turn,
+            header,
+            command,
+            &mut properties,
+        )?;
+        let (delay_level, is_timed) =
+            if dead.is_some() { (0, false) } else { (directives.delay_level, directives.timed) };
+        let (mut topic, mut queue) = dead.unwrap_or((topic, asked));
+        let unique_key = complete_properties(&mut self.unique_ids, &self.turn, now, &directives, &mut properties);
+        let mut kind = if is_half { MessageKind::Transaction } else { message_kind(&directives, delay_level) };
+        if given.contains(key::PRIORITY)
+            && let Some(by_priority) = priority_queue(kind, &topic, config, &mut properties)
+        {
+            (asked, queue, kind) = (by_priority, by_priority, MessageKind::Priority);
+        }
+        let goal = self.leadership.goal(&self.turn, directives.waits_for_store)?;
+        delay(&self.schedule, delay_level, &mut topic, &mut queue, &mut properties);
+        let mut message = NewMessage {
+            topic,
+            queue,
+            flag: header.flag,
+            sys_flag: sys_flag_of(header.sys_flag, config),
+            born: header.born_timestamp,
+            born_host: client.remote,
+            store_host: self.turn.store_host(),
+            reconsume_times: header.reconsume_times.unwrap_or(0),
+            prepared_transaction_offset: PhysicalOffset(0),
+            properties: properties.into(),
+            body: command.body.to_bytes(),
+        };
+        let slot = if is_timed { enqueue::hold(&self.turn, &mut message)? } else { None };
+        // A broker has accepted it before: a consumer returns it, or an acting slave forwards it.
+        if was_stored || topic_name::is_retry(header.topic) {
+            property_limit::fit(&mut message);
+        }
+        let recall_handle = slot.and_then(|slot| {
+            crate::broker::scheduled::timer::handler::recall::handle(&self.turn, header.topic, slot, &unique_key)
+        });
+        let half =
+            is_half.then(|| self.transactions.prepare(&self.turn, header.producer_group, &mut message)).transpose()?;
+        let topic = Arc::clone(&message.topic);
+        let receipt = Receipt { recall_handle, ..Receipt::new(asked, Some(unique_key)) };
+        let sent = Sent { to, topic, batch_topics: Vec::new(), kind, half, receipt, goal };
+        Ok((Append { messages: smallvec![message] }, sent))
+    }
+
+    fn batch(
+        &mut self,
+        header: &SendRequest<'_>,
+        to: RequestId,
+        client: &Client,
+        command: &Command,
+        topic: Arc<str>,
+        config: &TopicConfig,
+    ) -> Result<(Append, Sent), Error> {
+        if topic.len() > BATCH_TOPIC_BYTES_MAX {
+            let reason = format!("message topic length over {BATCH_TOPIC_BYTES_MAX}: {}", topic.len());
+            return Err(Error::MessageIllegal { reason });
+        }
+        if topic_name::is_retry(&topic) {
+            return Err(Error::MessageIllegal { reason: "batch request does not support retry group".to_owned() });
+        }
+        let queue = if header.queue_id.0 < 0 { self.next_queue(config.write_queue_nums) } else { header.queue_id };
+        let body = command.body.to_bytes();
+        let sys_flag = sys_flag_of(header.sys_flag, config);
+        let mut messages = SmallVec::<[NewMessage; 1]>::new();
+        for element in crate::protocol::batch::messages(&body) {
+            let element = element.map_err(|error| Error::MessageIllegal { reason: error.to_string() })?;
+            let mut message = NewMessage {
+                topic: Arc::clone(&topic),
+                queue,
+                flag: element.flag,
+                sys_flag,
+                born: header.born_timestamp,
+                born_host: client.remote,
+                store_host: self.turn.store_host(),
+                reconsume_times: header.reconsume_times.unwrap_or(0),
+                prepared_transaction_offset: PhysicalOffset(0),
+                properties: body.slice_ref(element.properties),
+                body: body.slice_ref(element.body),
+            };
+            batch::route(&self.schedule, &self.turn, header, config, &mut message)?;
+            messages.push(message);
+        }
+        if messages.is_empty() {
+            return Err(Error::MessageIllegal { reason: "the batch is empty".to_owned() });
+        }
+        let shared = Directives::of(header.properties.unwrap_or_default());
+        if batch::waits(&shared) {
+            let reason = "a batch as a whole cannot be delayed or be a transaction; set the delay on its messages";
+            return Err(Error::MessageIllegal { reason: reason.to_owned() });
+        }
+        let goal = self.leadership.goal(&self.turn, shared.waits_for_store)?;
+        let batch_topics = match messages.iter().all(|message| message.topic == topic) {
+            true => Vec::new(),
+            false => messages.iter().map(|message| Arc::clone(&message.topic)).collect(),
+        };
+        let receipt = Receipt::new(queue, None);
+        let sent = Sent { to, topic, batch_topics, kind: MessageKind::Normal, half: None, receipt, goal };
+        Ok((Append { messages }, sent))
+    }
+
+    /// The messages of a send are in the log, or not.
+    pub(in crate::broker) fn sent(
+        &mut self,
+        took: Duration,
+        mut sent: Box<Sent>,
+        result: Result<Appended, Error>,
+        actions: &mut Vec<Action>,
+    ) {
+        let to = sent.to;
+        let appended = match result {
+            Ok(appended) => appended,
+            Err(error) => {
+                if let Some(group) = sent.topic.strip_prefix(topic_name::DLQ_PREFIX) {
+                    crate::broker::retry::handler::send_back::warn_of_dead_letter(
+                        &self.turn,
+                        &sent.topic,
+                        group,
+                        &error,
+                    );
+                }
+                return actions.push(not_stored(&mut self.stats, to, &error));
+            }
+        };
+        if let Some(half) = sent.half.take() {
+            self.transactions.prepared(&self.turn, half, &appended);
+        }
+        // As in Java, what goes to a retry or dead letter topic at once has no part in `rocketmq_messages_in_total`.
+        let again = topic_name::is_retry(&sent.topic) || topic_name::is_dlq(&sent.topic);
+        if sent.batch_topics.is_empty() {
+            self.stats.appended(self.turn.time.steady, &sent.topic, Some(sent.kind).filter(|_| !again), &appended);
+        } else {
+            batch::count(&mut self.stats, &self.turn, &sent.topic, &sent.batch_topics, &appended);
+        }
+        let (goal, end) = (sent.goal, appended.end);
+        let response = sent.receipt.answer(&Whereabouts::new(&self.turn, appended));
+        if goal.is_reached_at_once() {
+            self.stats.put_took(took);
+        }
+        self.answer(to, Answer { response, after: After::Stored { goal, end } }, actions);
+    }
+
+    /// A queue for a producer that leaves the choice to the broker: each in turn, so that the core needs no chance.
+    pub(crate) fn next_queue(&mut self, queues: i32) -> QueueId {
+        self.queue_turn = self.queue_turn.wrapping_add(1) & i32::MAX;
+        QueueId(self.queue_turn % queues.max(1))
+    }
+}
+
+/// Permission, name, topic, queue: `AbstractSendMessageProcessor.msgCheck`.
+///
+/// A brokerPermission without the write bit drains a broker: producers learn it from the route within 30 s, and until
+/// then their sends are taken, except to order topics. A topic without the write bit refuses at once; Java leaves
+/// that to the route too and so stores what a client with an old route, or none, sends to a read-only topic.
+pub(super) fn check_send(
+    catalogue: &mut Catalogue,
+    turn: &Turn,
+    now: Millis,
+    header: &SendRequest<'_>,
+    client: &Client,
+) -> Result<(Arc<str>, Arc<TopicConfig>), Error> {
+    // Ordered consumers send their dead letters to their retry topic, and cannot go on before that succeeds.
+    let is_order_topic = || {
+        !topic_name::is_retry(header.topic)
+            && catalogue.topics.get(header.topic).is_some_and(|(_, config)| config.order)
+    };
+    if !perm::is_writable(i32::from(turn.config.requests.permission)) && is_order_topic() {
+        return Err(Error::BrokerNotWritable { broker: turn.config.addresses.client.to_string() });
+    }
+    topic_name::check_topic(header.topic).map_err(|reason| Error::TopicIllegal { reason: reason.to_string() })?;
+    if topic_name::is_forbidden_to_send(header.topic) {
+        return Err(Error::TopicReserved { topic: header.topic.to_owned() });
+    }
+    catalogue.check_open(turn, header.topic)?;
+    let (topic, config) = topic_to_send_to(catalogue, turn, now, header)?;
+    if !perm::is_writable(config.perm) {
+        return Err(Error::TopicNotWritable { topic: topic.to_string() });
+    }
+    let queues = config.write_queue_nums.max(config.read_queue_nums);
+    if header.queue_id.0 >= queues {
+        let topic = topic.to_string();
+        let client = client.remote.to_string();
+        return Err(Error::QueueIllegal { queue: header.queue_id, topic, queues, client });
+    }
+    Ok((topic, config))
+}
+
+fn topic_to_send_to(
+    catalogue: &mut Catalogue,
+    turn: &Turn,
+    now: Millis,
+    header: &SendRequest<'_>,
+) -> Result<(Arc<str>, Arc<TopicConfig>), Error> {
+    if let Some((name, config)) = catalogue.topics.get(header.topic) {
+        return Ok((Arc::clone(name), Arc::clone(config)));
+    }
+    let is_retry = topic_name::is_retry(header.topic);
+    let sys_flag = match (header.unit_mode, is_retry) {
+        (false, _) => 0,
+        (true, false) => sys_flag::topic::UNIT,
+        (true, true) => sys_flag::topic::UNIT_SUB,
+    };
+    let wanted = NewTopic {
+        topic: header.topic,
+        default_topic: header.default_topic,
+        queues: header.default_topic_queue_nums,
+        sys_flag,
+    };
+    if let Some(name) = catalogue.topics.create_from_default(now, &wanted, turn.config.topics.auto_create) {
+        tracing::info!(broker = %turn.identity, topic = %name, "topic created by a send");
+    } else if is_retry {
+        catalogue.topics.ensure(now, header.topic, 1, false, sys_flag);
+    }
+    let (name, config) = catalogue.topic(header.topic)?;
+    Ok((Arc::clone(name), Arc::clone(config)))
+}
+
+/// Just as much room as most messages need: what is left over would cost an allocation when the text becomes shared bytes.
+fn with_room_for_brokers(turn: &Turn, given: &str) -> String {
+    let added = turn.own_properties().len();
+    let separator = usize::from(!given.is_empty() && !given.ends_with('\u{2}'));
+    let mut properties = String::with_capacity(given.len() + separator + added);
+    properties.push_str(given);
+    properties
+}
+
+/// Adds what the broker adds to every message and takes away what only brokers may set; returns the message's unique key.
+fn complete_properties(
+    unique_ids: &mut UniqueIds,
+    turn: &Turn,
+    now: Millis,
+    given: &Directives<'_>,
+    properties: &mut String,
+) -> ShortText {
+    if given.has_broker_properties {
+        Directives::OF_BROKERS.iter().for_each(|name| properties::remove(properties, name));
+    }
+    if !properties.is_empty() && !properties.ends_with('\u{2}') {
+        properties.push('\u{2}');
+    }
+    properties.push_str(turn.own_properties());
+    match given.unique_key {
+        Some(unique) => unique.into(),
+        None => {
+            let unique = unique_ids.next(now);
+            properties::append(properties, key::UNIQ_KEY, &unique);
+            unique.as_str().into()
+        }
+    }
+}
+
+/// A message a consumer sends to its retry topic goes to the dead letter topic when it was tried too often, or when
+/// its group consumes in order (`SendMessageProcessor.handleRetryAndDLQ`): that topic and its queue.
+fn redirect_retry(
+    catalogue: &mut Catalogue,
+    clients: &Clients,
+    stats: &mut Stats,
+    turn: &Turn,
+    header: &SendRequest<'_>,
+    command: &Command,
+    properties: &mut String,
+) -> Result<Option<(Arc<str>, QueueId)>, Error> {
+    let Some(group) = header.topic.strip_prefix(topic_name::RETRY_PREFIX) else { return Ok(None) };
+    let (group, settings) = catalogue.group_in_use(turn, group)?;
+    let tries_max = crate::broker::requests::reconsume_times_max(command, header.max_reconsume_times, &settings);
+    let tried = header.reconsume_times.unwrap_or(0);
+    if tried <= tries_max && !clients.locks.any_live(turn.time.steady, &group) {
+        return Ok(None);
+    }
+    properties::set(properties, key::DELAY_TIME_LEVEL, "-1");
+    let original: Arc<str> = properties::get(properties, key::RETRY_TOPIC).unwrap_or(header.topic).into();
+    stats.buried(&original, &group);
+    Ok(Some((catalogue.dead_letter_topic(turn, &group)?, QueueId(0))))
+}
+
+/// A delay level moves a message to the schedule topic (`HookUtils.transformDelayLevelMessage`).
+pub(in crate::broker) fn delay(
+    schedule: &Schedule,
+    level: i32,
+    topic: &mut Arc<str>,
+    queue: &mut QueueId,
+    properties: &mut String,
+) {
+    let Ok(level @ 1..) = usize::try_from(level) else { return };
+    let level = level.min(schedule.delays.count());
+    properties::set(properties, key::DELAY_TIME_LEVEL, &level.to_string());
+    properties::set(properties, key::REAL_TOPIC, topic);
+    properties::set(properties, key::REAL_QUEUE_ID, &queue.to_string());
+    *topic = Arc::clone(&schedule.topic);
+    *queue = crate::broker::scheduled::delay::levels::queue_of(level);
+}
+
+/// The answer to a send that the log has not taken.
+pub(super) fn not_stored(stats: &mut Stats, to: RequestId, error: &Error) -> Action {
+    stats.put_failed += 1;
+    Action::Reply { to, response: error.to_response() }
+}
+
+/// What a client says of a transaction in which it is not would hide its message (Java stores it, and nobody ever reads it).
+pub(super) fn sys_flag_of(given: i32, config: &TopicConfig) -> i32 {
+    let multi_tag = config.topic_filter_type == crate::protocol::body::topic::TopicFilterType::MultiTag;
+    let given = sys_flag::with_transaction(given, sys_flag::TRANSACTION_NONE);
+    given | if multi_tag { sys_flag::MULTI_TAGS } else { 0 }
+}
+
+/// Each queue is a priority, the last one all higher ones too, whatever the topic's type. A message of another kind loses its priority.
+fn priority_queue(kind: MessageKind, topic: &str, config: &TopicConfig, properties: &mut String) -> Option<QueueId> {
+    let priority: i32 = properties::get(properties, key::PRIORITY)?.parse().ok().filter(|priority| *priority >= 0)?;
+    if kind != MessageKind::Normal {
+        properties::remove(properties, key::PRIORITY);
+        return None;
+    }
+    // A dead letter has left the topic that it was sent to.
+    (topic == config.topic_name).then(|| QueueId(priority.min(config.write_queue_nums - 1).max(0)))
+}
+
+pub(super) fn message_kind(given: &Directives<'_>, delay_level: i32) -> MessageKind {
+    if given.ordered {
+        MessageKind::Fifo
+    } else if delay_level > 0 || given.timed {
+        MessageKind::Delay
+    } else {
+        MessageKind::Normal
+    }
+}

@@ -1,0 +1,235 @@
+//! SEND_REPLY_MESSAGE (324), SEND_REPLY_MESSAGE_V2 (325): a consumer answers a message, and the client that has asked gets the reply at once.
+//!
+//! ```text
+//! header -> checks of every send -> PUSH_REPLY_MESSAGE_TO_CLIENT (326) on the connection that the asker has as a producer
+//!   -> the asker has it, or not -> the log has it too (storeReplyMessageEnable) -> the replier learns whether the asker has it
+//! ```
+//! Rules: Java's `ReplyMessageProcessor`. The asker has the reply also when the log does not take it, so that is no failure. One that the log takes is as safe
+//! as any other message when the replier is answered.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use smallvec::smallvec;
+
+use crate::broker::clients::Clients;
+use crate::broker::engine::action::{Action, AfterAppend, RequestId};
+use crate::broker::engine::context::Turn;
+use crate::broker::engine::core::{Client, Core};
+use crate::broker::error::Error;
+use crate::broker::ha::Leadership;
+use crate::broker::metrics::stats::{MessageKind, Stats};
+use crate::broker::responses::waiters::Goal;
+use crate::broker::responses::{After, Answer};
+use crate::broker::scheduled::timer::enqueue;
+use crate::broker::send::handler::{check_send, delay};
+use crate::protocol::codes::{request, response};
+use crate::protocol::command::Command;
+use crate::protocol::headers::send::{PushReplyRequest, SendRequest, SendResponse};
+use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
+use crate::protocol::message_id;
+use crate::protocol::properties::{self, Directives, key};
+use crate::remoting::ConnectionId;
+use crate::store::{Append, Appended, NewMessage};
+
+use super::{message_kind, sys_flag_of};
+use crate::broker::requests::ok;
+
+/// A reply that is on its way to the asker, or has been.
+#[derive(Debug)]
+pub struct Reply {
+    /// Who has sent it, and waits.
+    to: RequestId,
+    /// The queue that the replier is told.
+    queue: QueueId,
+    kind: MessageKind,
+    waits_for_store: bool,
+    /// As it will be stored.
+    message: NewMessage,
+}
+
+impl Core {
+    /// Checks a reply and gives it to the client that has asked.
+    pub(crate) fn reply(
+        &mut self,
+        now: Millis,
+        to: RequestId,
+        client: &Client,
+        command: &Command,
+        actions: &mut Vec<Action>,
+    ) -> Result<(), Error> {
+        let header = SendRequest::decode(&command.ext)?;
+        let (mut topic, config) = check_send(&mut self.catalogue, &self.turn, now, &header, client)?;
+        let given = header.properties.unwrap_or_default();
+        let directives = Directives::of(given);
+        if directives.prepares_transaction {
+            return Err(Error::TransactionRejected { broker: self.turn.config.addresses.client.to_string() });
+        }
+        let asked = if header.queue_id.0 < 0 { self.next_queue(config.write_queue_nums) } else { header.queue_id };
+        let (mut queue, mut properties) = (asked, given.to_owned());
+        delay(&self.schedule, directives.delay_level, &mut topic, &mut queue, &mut properties);
+        let mut message = NewMessage {
+            topic,
+            queue,
+            flag: header.flag,
+            sys_flag: sys_flag_of(header.sys_flag, &config),
+            born: header.born_timestamp,
+            born_host: client.remote,
+            store_host: self.turn.store_host(),
+            reconsume_times: header.reconsume_times.unwrap_or(0),
+            prepared_transaction_offset: PhysicalOffset(0),
+            properties: properties.into(),
+            body: command.body.to_bytes(),
+        };
+        enqueue::hold(&self.turn, &mut message)?;
+        let kind = message_kind(&directives, directives.delay_level);
+        let push = pushed(&self.turn, &header, client, message.body.clone());
+        let reply = Box::new(Reply { to, queue: asked, kind, waits_for_store: directives.waits_for_store, message });
+        match asker(&self.clients, given) {
+            Ok(asker) => actions.push(Action::PushReply { to: asker, command: push, reply }),
+            Err(error) => store_reply(&self.leadership, &mut self.stats, &self.turn, reply, Err(error), actions),
+        }
+        Ok(())
+    }
+
+    /// The reply is in the log, or not.
+    pub(in crate::broker) fn reply_stored(
+        &mut self,
+        took: Duration,
+        (reply, taken, goal): (&Reply, Result<(), Error>, Goal),
+        result: Result<Appended, Error>,
+        actions: &mut Vec<Action>,
+    ) {
+        let appended = match result {
+            Ok(appended) => appended,
+            Err(error) => return reply_not_stored(&mut self.stats, &self.turn, reply, taken, &error, actions),
+        };
+        self.stats.appended(self.turn.time.steady, &reply.message.topic, Some(reply.kind), &appended);
+        // A failure is told at once: a flush that is late would make a success of it.
+        let waits = taken.is_ok() && !goal.is_reached_at_once();
+        let after = if waits { After::Stored { goal, end: appended.end } } else { After::Nothing };
+        if !waits {
+            self.stats.put_took(took);
+        }
+        let response = told(&self.turn, taken, reply.queue, Some(&appended));
+        self.answer(reply.to, Answer { response, after }, actions);
+    }
+}
+
+/// The asker has answered, or not.
+pub(in crate::broker) fn reply_pushed(
+    leadership: &Leadership,
+    stats: &mut Stats,
+    turn: &Turn,
+    reply: Box<Reply>,
+    answer: Result<Command, String>,
+    actions: &mut Vec<Action>,
+) {
+    let taken = taken(&reply.message.properties, answer);
+    store_reply(leadership, stats, turn, reply, taken, actions);
+}
+
+fn store_reply(
+    leadership: &Leadership,
+    stats: &mut Stats,
+    turn: &Turn,
+    reply: Box<Reply>,
+    taken: Result<(), Error>,
+    actions: &mut Vec<Action>,
+) {
+    if let Err(error) = &taken {
+        let (broker, client) = (&turn.identity, reply.message.born_host);
+        tracing::info!(%broker, %client, %error, "a reply has not reached who asked");
+    }
+    if !turn.config.requests.store_replies {
+        let response = told(turn, taken, reply.queue, None);
+        return actions.push(Action::Reply { to: reply.to, response });
+    }
+    match leadership.goal(turn, reply.waits_for_store) {
+        Ok(goal) => {
+            let messages = Append { messages: smallvec![reply.message.clone()] };
+            actions.push(Action::Append { messages, then: AfterAppend::Reply { reply, taken, goal } });
+        }
+        Err(error) => reply_not_stored(stats, turn, &reply, taken, &error, actions),
+    }
+}
+
+fn reply_not_stored(
+    stats: &mut Stats,
+    turn: &Turn,
+    reply: &Reply,
+    taken: Result<(), Error>,
+    error: &Error,
+    actions: &mut Vec<Action>,
+) {
+    stats.put_failed += 1;
+    tracing::warn!(broker = %turn.identity, topic = %reply.message.topic, %error, "a reply is not stored");
+    let response = told(turn, taken, reply.queue, None);
+    actions.push(Action::Reply { to: reply.to, response });
+}
+
+/// Where the client takes its reply that has asked.
+fn asker(clients: &Clients, properties: &str) -> Result<ConnectionId, Error> {
+    let name = key::MESSAGE_REPLY_TO_CLIENT;
+    let client = properties::get(properties, name)
+        .ok_or_else(|| Error::Failed { reason: format!("reply message properties[{name}] is null") })?;
+    clients
+        .producers
+        .connection_of(client)
+        .ok_or_else(|| Error::Failed { reason: format!("push reply message fail, channel of <{client}> not found.") })
+}
+
+/// The reply as the asker gets it.
+fn pushed(turn: &Turn, header: &SendRequest<'_>, client: &Client, body: Bytes) -> Command {
+    let mut properties = header.properties.unwrap_or_default().to_owned();
+    properties::set(&mut properties, key::PUSH_REPLY_TIME, &turn.time.wall.0.to_string());
+    let (born_host, store_host) = (client.remote.to_string(), turn.store_host().to_string());
+    let mut command = Command { code: request::PUSH_REPLY_MESSAGE_TO_CLIENT, body: body.into(), ..Command::default() };
+    PushReplyRequest {
+        producer_group: header.producer_group,
+        topic: header.topic,
+        default_topic: header.default_topic,
+        default_topic_queue_nums: header.default_topic_queue_nums,
+        queue_id: header.queue_id,
+        sys_flag: header.sys_flag,
+        born_timestamp: header.born_timestamp,
+        flag: header.flag,
+        properties: Some(&properties),
+        reconsume_times: header.reconsume_times,
+        unit_mode: header.unit_mode,
+        born_host: &born_host,
+        store_host: &store_host,
+        store_timestamp: turn.time.wall,
+    }
+    .encode(&mut command.ext);
+    command
+}
+
+/// Whether the asker has taken the reply with these properties.
+fn taken(properties: &[u8], answer: Result<Command, String>) -> Result<(), Error> {
+    let why = match answer {
+        Ok(answer) if answer.code == response::SUCCESS => return Ok(()),
+        Ok(answer) => answer.remark.unwrap_or_else(|| format!("it answers with code {}", answer.code)),
+        Err(error) => error,
+    };
+    let client = properties::get_stored(properties, key::MESSAGE_REPLY_TO_CLIENT).unwrap_or_default();
+    Err(Error::Failed { reason: format!("push reply message to {client} fail: {why}") })
+}
+
+/// What the replier is told: whether the asker has the reply, and where it is stored, if it is.
+fn told(turn: &Turn, taken: Result<(), Error>, queue: QueueId, stored: Option<&Appended>) -> Command {
+    let mut answer = taken.map_or_else(|error| error.to_response(), |()| ok());
+    let id = stored.and_then(|appended| appended.physical.first());
+    let id = id.map(|offset| message_id::encode(turn.store_host(), *offset));
+    SendResponse {
+        // As Java says it: clients cannot read an answer without an id.
+        msg_id: id.as_deref().unwrap_or("0"),
+        queue_id: queue,
+        queue_offset: stored.map_or(QueueOffset(0), |appended| appended.queue_offset),
+        ..SendResponse::default()
+    }
+    .encode(&mut answer.ext);
+    answer.ext.set_text(key::MSG_REGION, &turn.config.requests.region_id);
+    answer.ext.set_text(key::TRACE_SWITCH, if turn.config.requests.trace_on { "true" } else { "false" });
+    answer
+}

@@ -1,0 +1,78 @@
+//! Keeps the copies of an accepted message within the 32,767 bytes of properties that a record can hold.
+//!
+//! A producer may use all of that space. Retries, dead letters and deliveries add properties later, and must not fail for it. So such a copy gives up
+//! properties that brokers and clients have added, the least useful first. What the producer has set always stays.
+
+use crate::protocol::ids::QueueId;
+use crate::protocol::properties::{self, key};
+use crate::protocol::topic_name;
+use crate::store::NewMessage;
+
+/// Properties that only inform. No delivery depends on them.
+const INFORMATIVE: [&str; 17] = [
+    key::TIMER_DEQUEUE_MS,
+    key::TIMER_ENQUEUE_MS,
+    key::MIN_OFFSET,
+    key::MAX_OFFSET,
+    key::CONSUME_START_TIMESTAMP,
+    key::RECONSUME_TIME,
+    key::MAX_RECONSUME_TIMES,
+    key::TRANSACTION_CHECK_TIMES,
+    key::INNER_MULTI_QUEUE_OFFSET,
+    key::FIRST_POP_TIME,
+    key::ORIGIN_GROUP,
+    key::WAIT_STORE_MSG_OK,
+    key::ORIGIN_QUEUE_ID,
+    key::TRACE_SWITCH,
+    key::MSG_REGION,
+    key::CLUSTER,
+    key::ORIGIN_MESSAGE_ID,
+];
+
+/// Properties that a message needs only while it waits for delivery.
+const OF_WAITING: [&str; 3] = [key::DELAY_TIME_LEVEL, key::REAL_QUEUE_ID, key::REAL_TOPIC];
+
+/// The store adds its offset in the lite topic to a message: two separators and at most 15 digits.
+const LITE_OFFSET_BYTES: usize = key::INNER_MULTI_QUEUE_OFFSET.len() + 17;
+
+/// Removes dispensable properties until the store accepts the message. Returns whether it does.
+///
+/// A retry that has no room for its delay level goes to its retry topic at once.
+pub(crate) fn fit(message: &mut NewMessage) -> bool {
+    if message.properties.len() + LITE_OFFSET_BYTES <= properties::LENGTH_MAX {
+        return true;
+    }
+    let mut text = String::from_utf8_lossy(&message.properties).into_owned();
+    let is_lite = properties::get(&text, key::INNER_MULTI_DISPATCH)
+        .and_then(crate::protocol::lite::split)
+        .is_some_and(|(parent, _)| parent == &*message.topic);
+    let limit = properties::LENGTH_MAX - if is_lite { LITE_OFFSET_BYTES } else { 0 };
+    if message.properties.len() <= limit {
+        return true;
+    }
+    if !shed(&mut text, &INFORMATIVE, limit)
+        && *message.topic == *topic_name::SCHEDULE
+        && let Some(retry_topic) = properties::get(&text, key::REAL_TOPIC).filter(|topic| topic_name::is_retry(topic))
+    {
+        tracing::warn!(topic = retry_topic, "a message is retried without delay: its properties leave no room for one");
+        (message.topic, message.queue) = (retry_topic.into(), QueueId(0));
+    }
+    if !matches!(&*message.topic, topic_name::SCHEDULE | topic_name::WHEEL_TIMER) {
+        shed(&mut text, &OF_WAITING, limit);
+    }
+    let fits = shed(&mut text, &[key::RETRY_TOPIC], limit);
+    if fits {
+        message.properties = text.into();
+    }
+    fits
+}
+
+/// Removes `names` in their order until `text` is within `limit`. Returns whether it is.
+fn shed(text: &mut String, names: &[&str], limit: usize) -> bool {
+    for name in names {
+        if text.len() > limit {
+            properties::remove(text, name);
+        }
+    }
+    text.len() <= limit
+}

@@ -1,0 +1,107 @@
+//! The short way of plain sends and the long one of all others come to the same.
+
+use bytes::{Bytes, BytesMut};
+use proptest::prelude::*;
+use proptest::sample::select;
+
+use crate::broker::send::handler::fast_path::PlainSend;
+use crate::broker::testing::{Bench, client, command, send_fields};
+use crate::protocol::batch::{self, BatchMessage};
+use crate::protocol::codes::request;
+use crate::protocol::command::Command;
+use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
+use crate::protocol::properties::key;
+use crate::protocol::record::{self, BodyCrc};
+use crate::store::{KeyQuery, Patience, Unit};
+
+const USUAL: [&str; 7] = ["UNIQ_KEY=u;", "UNIQ_KEY=ü;", "TAGS=a;", "KEYS=a b  c d;", "WAIT=false;", "x=$\0;", "open"];
+const RARE: [&str; 8] = [
+    "DELAY=2;",
+    "DELAY=-1;",
+    "TRAN_MSG=true;",
+    "CLUSTER=other;",
+    "__SHARDINGKEY=s;",
+    "_SYS_MSG_PRIORITY_=1;",
+    "TIMER_DELAY_SEC=9;",
+    "INNER_MULTI_DISPATCH=%LMQ%$T$l;",
+];
+
+fn properties() -> impl Strategy<Value = String> {
+    let pairs = prop::collection::vec(prop_oneof![10 => select(&USUAL[..]), 1 => select(&RARE[..])], 0..5);
+    pairs.prop_map(|pairs| pairs.concat().replace('=', "\u{1}").replace(';', "\u{2}"))
+}
+
+fn body() -> impl Strategy<Value = Vec<u8>> {
+    prop_oneof![20 => prop::collection::vec(any::<u8>(), 0..40), 1 => Just(vec![7; 3_000])]
+}
+
+fn send() -> impl Strategy<Value = Command> {
+    let topic = prop_oneof![8 => Just("T"), 1 => select(&["New", "%RETRY%g", "no name", "SCHEDULE_TOPIC_XXXX"][..])];
+    let queue = select(&["0", "1", "0", "1", "2", "-1"][..]);
+    let batch = prop::option::weighted(0.3, prop::collection::vec((any::<i32>(), body(), properties()), 0..4));
+    (topic, queue, properties(), body(), batch, 0..64).prop_map(|(topic, queue, properties, body, batch, number)| {
+        let mut send = command(request::SEND_MESSAGE_V2, &send_fields(topic, queue, &properties), body);
+        ["f", "g", "h", "j"].iter().zip(number..).for_each(|(name, value)| send.ext.set(name, value));
+        if let Some(messages) = batch {
+            let mut bytes = BytesMut::new();
+            for (flag, body, properties) in &messages {
+                batch::encode(&BatchMessage { flag: *flag, body, properties: properties.as_bytes() }, &mut bytes)
+                    .unwrap();
+            }
+            send.ext.set("m", true);
+            send.body = bytes.freeze().into();
+        }
+        send
+    })
+}
+
+/// The log, the units of its queues, and what the index finds for the keys of its records.
+fn stored(bench: &Bench) -> (Bytes, Vec<Option<Unit>>, Vec<Vec<Bytes>>) {
+    let view = bench.machine.store.view();
+    let log = view.log_bytes(PhysicalOffset(0), 1 << 20, Patience::MayBlock).unwrap().unwrap_or_default();
+    let (mut units, mut found) = (Vec::new(), Vec::new());
+    for (topic, queues) in view.topics_with_queues() {
+        for queue in queues {
+            let unit = |offset| view.queue_unit(&topic, queue, QueueOffset(offset), Patience::MayBlock).unwrap();
+            units.extend((0..view.queue_range(&topic, queue).max.0).map(unit));
+        }
+    }
+    for record in record::records(&log, BodyCrc::Check).map(Result::unwrap) {
+        for (key, tag) in [(record.property(key::UNIQ_KEY).unwrap_or("a"), false), ("d", false), ("a", true)] {
+            let query = KeyQuery { topic: record.topic, key, tag, max: 64, begin: Millis(0), end: Millis(i64::MAX) };
+            found.push(view.query_key(&query).unwrap().records);
+        }
+    }
+    (log, units, found)
+}
+
+#[test]
+fn a_message_goes_with_the_topic_that_is_deleted_in_the_same_turn() {
+    for is_prepared in [true, false] {
+        let mut bench = Bench::new();
+        bench.create_topic("T");
+        let send = command(request::SEND_MESSAGE_V2, &send_fields("T", "0", ""), "old");
+        bench.send_together(&[send, command(request::DELETE_TOPIC_IN_BROKER, &[("topic", "T")], "")], is_prepared);
+        assert_eq!(bench.replies.iter().map(|(_, answer)| answer.code).collect::<Vec<_>>(), [0, 0]);
+        bench.create_topic("T");
+        assert_eq!(bench.machine.store.view().queue_range("T", QueueId(0)).max.0, 0);
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 24, rng_seed: prop::test_runner::RngSeed::Fixed(7), ..Default::default() })]
+
+    #[test]
+    fn both_ways_store_and_answer_the_same(sends in prop::collection::vec(send(), 40), flush in select(&["SYNC", "ASYNC"][..])) {
+        prop_assume!(sends.iter().any(|send| PlainSend::of(send, client(1).remote).is_some()));
+        let [short, long] = [true, false].map(|is_prepared| {
+            let mut bench = Bench::with(&format!("flushDiskType = \"{flush}_FLUSH\""));
+            bench.create_topic("T");
+            sends.chunks(5).for_each(|turn| bench.send_together(turn, is_prepared));
+            bench
+        });
+        prop_assert_eq!(short.replies.len(), sends.len());
+        prop_assert_eq!(&short.replies, &long.replies);
+        prop_assert_eq!(stored(&short), stored(&long));
+    }
+}

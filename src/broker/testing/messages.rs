@@ -1,0 +1,67 @@
+//! Sending and reading messages, for the tests of their later life.
+
+use crate::broker::testing::{Bench, topic_fields};
+use crate::protocol::codes::request;
+use crate::protocol::command::Command;
+use crate::protocol::ids::{QueueId, QueueOffset};
+use crate::protocol::properties;
+use crate::protocol::record::{BodyCrc, RecordView};
+use crate::store::{NewMessage, Patience, RunLimit};
+
+/// A broker with the topic `t` of two queues.
+pub(crate) fn bench(lines: &str) -> Bench {
+    let mut bench = Bench::with(lines);
+    bench.create_topic("t");
+    bench
+}
+
+/// Creates or updates a topic, with some header fields changed.
+pub(crate) fn update_topic(bench: &mut Bench, topic: &str, changes: &[(&str, &str)]) {
+    let fields = [&topic_fields(topic), changes].concat();
+    assert_eq!(bench.ask(request::UPDATE_AND_CREATE_TOPIC, &fields, "").code, 0);
+}
+
+/// Sends a message to queue 0, which must succeed.
+pub(crate) fn send(bench: &mut Bench, topic: &str, body: &str, given: &[(&str, &str)]) -> Command {
+    let answer = bench.produce(topic, 0, body, &properties::from_pairs(given.iter().copied()));
+    assert_eq!(answer.code, 0, "{:?}", answer.remark);
+    answer
+}
+
+/// The messages of queue 0.
+pub(crate) fn messages(bench: &Bench, topic: &str) -> Vec<NewMessage> {
+    let limit = RunLimit { messages: 1_000, bytes: usize::MAX };
+    let run =
+        bench.machine.store.view().read_run(topic, QueueId(0), QueueOffset(0), limit, Patience::MayBlock).unwrap();
+    let records = run.entries.into_iter().filter_map(|entry| entry.record);
+    records.map(|bytes| NewMessage::of_record(&RecordView::parse(&bytes, BodyCrc::Check).unwrap(), &bytes)).collect()
+}
+
+/// Their bodies, joined.
+pub(crate) fn bodies(bench: &Bench, topic: &str) -> String {
+    messages(bench, topic).iter().map(|message| String::from_utf8_lossy(&message.body)).collect()
+}
+
+pub(crate) fn property<'m>(message: &'m NewMessage, name: &str) -> Option<&'m str> {
+    properties::get_stored(&message.properties, name)
+}
+
+/// Lets time pass in steps of half a second.
+pub(crate) fn wait(bench: &mut Bench, seconds: i64) {
+    (0..2 * seconds).for_each(|_| bench.pass(500));
+}
+
+/// Makes retention delete the first file of the log, so that what waits in it is copied forward. Takes at most 90 s.
+#[expect(clippy::disallowed_methods, reason = "the test makes a file old")]
+pub(crate) fn expire_first_file(bench: &mut Bench) {
+    while bench.machine.store.written().0 < 1_100_000 {
+        bench.produce("filler", 0, &"x".repeat(2_000), "");
+    }
+    let file = bench.machine.core.turn.config.store.commit_log.join("00000000000000000000");
+    std::fs::File::open(&file).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+    for _ in 0..90 {
+        bench.ask(request::DELETE_EXPIRED_COMMITLOG, &[], "");
+        bench.pass(1_000);
+    }
+    assert!(!file.exists());
+}

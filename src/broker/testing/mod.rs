@@ -1,0 +1,445 @@
+//! A broker's machine on a real, small store in a temporary folder: requests in, answers and other actions out. No tasks, no
+//! clock of its own: what readers and the I/O pool do beside the actor is done between two turns.
+
+#![allow(clippy::disallowed_methods, reason = "tests look at files")]
+
+pub(crate) mod messages;
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::config::{Broker, Config, Outside};
+use crate::env::{Disk, SystemDisk};
+use crate::protocol::body::heartbeat::{ConsumerData, HeartbeatData, ProducerData, SubscriptionData};
+use crate::protocol::codes::request;
+use crate::protocol::command::Command;
+use crate::protocol::ids::{Millis, Moment, Now, QueueId, QueueOffset};
+use crate::protocol::json;
+use crate::remoting::ConnectionId;
+use crate::store::{Append, GetStatus, Job, NewMessage, Options, Patience, Progress, Store, View};
+
+use super::engine::action::{Action, ConfigFile, RequestId};
+use super::engine::core::{Client, Core, Loaded};
+use super::engine::event::{Event, Pulled};
+use super::engine::machine::{Before, Host, Input, Inputs, Machine, Writing};
+use super::metadata::table::Table as _;
+use super::metrics::collector::Seen;
+use super::metrics::lag::Places;
+use super::metrics::snapshot::{Snapshot, pairs};
+use super::pull::handler;
+use super::runtime::readers;
+
+/// Noon of some day.
+pub(super) const START: Millis = Millis(1_700_000_000_000);
+/// The same by both clocks.
+const STARTED: Now = Now { wall: START, steady: Moment(0) };
+
+/// Turns after which a broker should have nothing left to do at a moment.
+const TURNS_MAX: usize = 1_000;
+
+/// A machine, its time, and what it has asked for.
+pub(crate) struct Bench {
+    pub(super) machine: Machine,
+    pub(super) now: Now,
+    pub(super) replies: Vec<(RequestId, Command)>,
+    /// Actions that touch nothing but clients, NameServers and the broker's own file.
+    pub(super) outside: Vec<Action>,
+    /// Whether config files can be written.
+    pub(super) disk_works: bool,
+    /// Files written so far.
+    pub(super) written: Vec<ConfigFile>,
+    /// How long a write to the log takes.
+    pub(super) append_takes: Duration,
+    /// Whether jobs of the store run: off, nothing is synced.
+    pub(super) jobs_run: bool,
+    /// Reads for pulls and scans so far. A real broker runs each as a task of its own.
+    pub(super) reads: usize,
+    /// Turns so far after which a real broker lets other tasks run.
+    pub(super) yields: usize,
+    /// Jobs that wait for `jobs_run`.
+    jobs: Vec<Job>,
+    inputs: Inputs,
+    disk: Arc<dyn Disk>,
+    requests: u64,
+    /// Goes with the bench.
+    _folder: tempfile::TempDir,
+}
+
+/// A broker configured by the lines of a `[[broker]]` table.
+pub(super) fn broker(root: &Path, lines: &str) -> Arc<Broker> {
+    let text = format!(
+        "[[broker]]\nbrokerName = \"b\"\nbrokerClusterName = \"c\"\nlistenPort = 10911\nstorePathRootDir = {root:?}\n\
+         mappedFileSizeCommitLog = 1048576\nmaxMessageSize = 2048\n{lines}\n"
+    );
+    let outside = Outside {
+        read: Box::new(|_| Err(std::io::ErrorKind::NotFound.into())),
+        var: Box::new(|_| None),
+        local_address: IpAddr::V4(Ipv4Addr::LOCALHOST),
+        current_dir: root.to_owned(),
+        cores: 2,
+    };
+    match Config::load(Path::new("container.toml"), text.as_bytes(), &outside) {
+        Ok((config, _)) => Arc::new(config.brokers[0].clone()),
+        Err(errors) => panic!("{errors}"),
+    }
+}
+
+fn open(config: Arc<Broker>, disk: &Arc<dyn Disk>, loaded: &Loaded, now: Now) -> Machine {
+    let timers = Some(config.timers.clone()).filter(|timers| timers.enabled);
+    let options = Options { timers, ..Options::new(config.store.clone(), config.delay_levels.clone()) };
+    let store = Store::open(options, Arc::clone(disk), now, &Progress::default()).unwrap();
+    let core = Core::new(config, store.view(), loaded, now, 7).unwrap();
+    Machine::new(store, core)
+}
+
+/// The client with this connection.
+pub(super) fn client(connection: u64) -> Client {
+    let port = 40_000 + u16::try_from(connection).unwrap();
+    Client { connection: ConnectionId(connection), remote: SocketAddr::from(([127, 0, 0, 1], port)) }
+}
+
+/// A request of a Java 5.5.0 client.
+pub(super) fn command(code: i32, fields: &[(&str, &str)], body: impl Into<Bytes>) -> Command {
+    let version = crate::protocol::codes::version::V5_5_0;
+    let mut command = Command { code, version, body: body.into().into(), ..Command::default() };
+    for (name, value) in fields {
+        command.ext.set(name, value);
+    }
+    command
+}
+
+/// An answer as code, remark and body text.
+pub(super) fn shown(answer: &Command) -> (i32, String, String) {
+    let body = String::from_utf8_lossy(&answer.body.to_bytes()).into_owned();
+    (answer.code, answer.remark.clone().unwrap_or_default(), body)
+}
+
+impl Bench {
+    pub(super) fn new() -> Bench {
+        Bench::with("")
+    }
+
+    /// With lines of configuration.
+    pub(super) fn with(lines: &str) -> Bench {
+        let folder = tempfile::tempdir().unwrap();
+        let config = broker(folder.path(), lines);
+        let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
+        let mut bench = Bench {
+            machine: open(config, &disk, &Loaded::default(), STARTED),
+            now: STARTED,
+            replies: Vec::new(),
+            outside: Vec::new(),
+            disk_works: true,
+            written: Vec::new(),
+            append_takes: Duration::ZERO,
+            jobs_run: true,
+            reads: 0,
+            yields: 0,
+            inputs: Inputs::default(),
+            jobs: Vec::new(),
+            disk,
+            requests: 0,
+            _folder: folder,
+        };
+        bench.settle();
+        bench.outside.clear();
+        bench.written.clear();
+        bench
+    }
+
+    /// Opens the store again after a crash of the process. Only the log and the topics are left.
+    pub(super) fn reopen(self) -> Bench {
+        let Bench { machine: Machine { core, store, .. }, .. } = self;
+        let config = Arc::clone(&core.turn.config);
+        let loaded = Loaded { topics: Some(core.catalogue.topics.to_json()), ..Loaded::default() };
+        drop((core, store));
+        let machine = open(config, &self.disk, &loaded, self.now);
+        let mut bench = Bench { machine, inputs: Inputs::default(), jobs: Vec::new(), ..self };
+        bench.settle();
+        bench
+    }
+
+    /// Sends a request of client 1; its number.
+    pub(super) fn send(&mut self, command: Command) -> RequestId {
+        self.send_from(1, command)
+    }
+
+    pub(super) fn send_from(&mut self, connection: u64, command: Command) -> RequestId {
+        let id = RequestId(self.requests);
+        self.requests += 1;
+        let event = Event::Request { id, client: client(connection), command };
+        self.event(event);
+        id
+    }
+
+    /// Sends requests of client 1 in one turn; unless `is_prepared`, as if none of them were a plain send.
+    pub(super) fn send_together(&mut self, commands: &[Command], is_prepared: bool) {
+        for command in commands.iter().cloned() {
+            let request = Event::Request { id: RequestId(self.requests), client: client(1), command };
+            self.requests += 1;
+            match is_prepared {
+                true => self.inputs.push(Input::Event(request)),
+                false => self.inputs.push_prepared(request, None),
+            }
+        }
+        self.settle();
+    }
+
+    /// Sends a request that must be answered at once.
+    pub(super) fn ask(&mut self, code: i32, fields: &[(&str, &str)], body: &str) -> Command {
+        let id = self.send(command(code, fields, body.to_owned()));
+        self.answer(id).unwrap_or_else(|| panic!("request {code} was not answered: {:?}", self.outside))
+    }
+
+    /// Takes the answer of a request.
+    pub(super) fn answer(&mut self, id: RequestId) -> Option<Command> {
+        let place = self.replies.iter().position(|(to, _)| *to == id)?;
+        Some(self.replies.remove(place).1)
+    }
+
+    pub(super) fn event(&mut self, event: Event) {
+        self.inputs.push(Input::Event(event));
+        self.settle();
+    }
+
+    /// Its figures, as a scrape sees them.
+    pub(super) fn snapshot(&mut self) -> Snapshot {
+        let (snapshot, cursor) = self.machine.core.snapshot(self.now);
+        let mut places = Places::default();
+        let (mut seen, mut next) =
+            (Seen::new(snapshot, pairs(&self.machine.core.consumption), &mut places), Some(cursor));
+        while let Some(cursor) = next {
+            let (piece, rest) = self.machine.core.look(cursor);
+            next = rest;
+            seen.add(piece, &self.machine.store.view(), Patience::MayBlock);
+        }
+        seen.finish().0
+    }
+
+    /// Lets time pass.
+    pub(super) fn pass(&mut self, millis: i64) {
+        self.now = self.now.plus(millis);
+        self.settle();
+    }
+
+    /// Turns until nothing is left to do now.
+    fn settle(&mut self) {
+        for _ in 0..TURNS_MAX {
+            let (did_something, news) = self.turn();
+            self.yields += usize::from(self.inputs.must_yield());
+            news.into_iter().for_each(|event| self.inputs.push(Input::Event(event)));
+            if self.jobs_run {
+                self.jobs.drain(..).for_each(|job| self.inputs.push(Input::Job(job.run(&*self.disk))));
+            }
+            if self.inputs.is_empty() && !did_something {
+                return;
+            }
+        }
+        panic!("a broker that is never done");
+    }
+
+    /// One turn with these events. Returns the results of its reads, for the test to deliver when it likes.
+    pub(super) fn single_turn(&mut self, events: Vec<Event>) -> Vec<Event> {
+        events.into_iter().for_each(|event| self.inputs.push(Input::Event(event)));
+        self.turn().1
+    }
+
+    /// Whether it did something, and the events that follow from it.
+    fn turn(&mut self) -> (bool, Vec<Event>) {
+        let mut surroundings = Surroundings {
+            view: self.machine.store.view(),
+            replies: &mut self.replies,
+            outside: &mut self.outside,
+            written: &mut self.written,
+            reads: &mut self.reads,
+            disk_works: self.disk_works,
+            append_takes: self.append_takes,
+            did_something: false,
+            news: Vec::new(),
+            jobs: Vec::new(),
+        };
+        self.machine.turn(self.now, 1, &mut self.inputs, &mut surroundings);
+        let Surroundings { did_something, news, jobs, .. } = surroundings;
+        self.jobs.extend(jobs);
+        (did_something, news)
+    }
+
+    /// A message comes with the log of the master.
+    pub(super) fn copied(&mut self, message: NewMessage) {
+        let messages = Append { messages: smallvec::smallvec![message] };
+        let store = &mut self.machine.store;
+        assert!(store.lead());
+        store.append(&[messages], self.now.wall).pop().unwrap().unwrap();
+        store.follow_master();
+        self.settle();
+    }
+
+    /// Creates a topic of two queues as an administrator does.
+    pub(super) fn create_topic(&mut self, topic: &str) {
+        let answer = self.ask(request::UPDATE_AND_CREATE_TOPIC, &topic_fields(topic), "");
+        assert_eq!(answer.code, 0, "{:?}", answer.remark);
+    }
+
+    /// Creates a group as an administrator does.
+    pub(super) fn create_group(&mut self, group: &str) {
+        let body = format!(r#"{{"groupName":"{group}"}}"#);
+        let answer = self.ask(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], &body);
+        assert_eq!(answer.code, 0, "{:?}", answer.remark);
+    }
+
+    /// Sends a message; the answer.
+    pub(super) fn produce(&mut self, topic: &str, queue: i32, body: &str, properties: &str) -> Command {
+        let queue = queue.to_string();
+        let fields = send_fields(topic, &queue, properties);
+        self.ask(request::SEND_MESSAGE_V2, &fields, body)
+    }
+
+    /// A heartbeat of a consumer of `topics`, and of a producer of group `p`.
+    pub(super) fn beat(&mut self, connection: u64, group: &str, topics: &[&str]) -> Command {
+        let subscription = |topic: &&str| SubscriptionData {
+            topic: (*topic).to_owned(),
+            sub_string: "*".to_owned(),
+            ..SubscriptionData::default()
+        };
+        let beat = HeartbeatData {
+            client_id: format!("client-{connection}"),
+            consumer_data_set: vec![ConsumerData {
+                group_name: group.to_owned(),
+                subscription_data_set: topics.iter().map(subscription).collect(),
+                ..ConsumerData::default()
+            }],
+            producer_data_set: vec![ProducerData { group_name: "p".to_owned() }],
+            ..HeartbeatData::default()
+        };
+        let id = self.send_from(connection, command(request::HEART_BEAT, &[], json::to_java(&beat)));
+        self.answer(id).unwrap()
+    }
+
+    /// Commits an offset of queue 0.
+    pub(super) fn commit(&mut self, topic: &str, group: &str, offset: i64) {
+        self.machine.core.consumption.offsets.commit(self.now.wall, topic, group, QueueId(0), QueueOffset(offset));
+    }
+}
+
+/// What the machine's surroundings do, done at once.
+struct Surroundings<'a> {
+    view: View,
+    replies: &'a mut Vec<(RequestId, Command)>,
+    outside: &'a mut Vec<Action>,
+    written: &'a mut Vec<ConfigFile>,
+    reads: &'a mut usize,
+    disk_works: bool,
+    append_takes: Duration,
+    /// What was done may have more to follow at once.
+    did_something: bool,
+    news: Vec<Event>,
+    jobs: Vec<Job>,
+}
+
+impl Host for Surroundings<'_> {
+    fn write<T>(&mut self, _: Writing, work: impl FnOnce() -> T) -> (T, Duration) {
+        self.did_something = true;
+        (work(), self.append_takes)
+    }
+
+    fn persist(&mut self, file: ConfigFile, _: Vec<u8>, _: Option<Before>) {
+        let result = if self.disk_works { Ok(()) } else { Err("no space".to_owned()) };
+        self.written.push(file);
+        self.news.push(Event::Persisted { file, result });
+    }
+
+    fn run(&mut self, job: Job) {
+        self.jobs.push(job);
+    }
+
+    fn act(&mut self, _: &Core, action: Action) {
+        self.did_something = true;
+        let event = match action {
+            Action::Reply { to, response } => return self.reply(to, response),
+            Action::Query { to, query } => {
+                let response = query.run(&self.view, Patience::MayBlock).unwrap();
+                return self.reply(to, response);
+            }
+            Action::SaveEpochs { .. } => Event::EpochsSaved { result: Ok(()) },
+            Action::SaveSlaves { .. } => Event::SlavesSaved { result: Ok(()) },
+            action => match self.read(action) {
+                Ok(event) => event,
+                Err(action) => return self.outside.push(*action),
+            },
+        };
+        self.news.push(event);
+    }
+}
+
+impl Surroundings<'_> {
+    fn reply(&mut self, to: RequestId, response: Command) {
+        assert!(self.replies.iter().all(|(other, _)| *other != to), "{to:?} is answered twice");
+        self.replies.push((to, response));
+    }
+
+    /// What readers do beside the machine.
+    fn read(&mut self, action: Action) -> Result<Event, Box<Action>> {
+        let (view, patience) = (&self.view, Patience::MayBlock);
+        *self.reads += usize::from(matches!(action, Action::Pull { .. } | Action::Scan(_)));
+        Ok(match action {
+            Action::Pull { pull } => {
+                let batch = readers::read_batch(view, &pull, patience).unwrap();
+                if batch.read.status != GetStatus::Found {
+                    return Ok(Event::NothingPulled { pull, read: batch.read });
+                }
+                let (next, messages, bytes) = (batch.read.next, batch.lengths.len(), batch.read.bytes);
+                self.replies.push((pull.to, handler::answer(&pull, &batch.read, batch.records)));
+                Event::Pulled(Pulled { topic: pull.topic, group: pull.group, queue: pull.queue, next, messages, bytes })
+            }
+            Action::ReadRecord { at, then } => {
+                let record = view.record_at(at, patience).map_err(|error| error.to_string());
+                Event::RecordRead { then, record }
+            }
+            Action::ReadDelayed { level, from } => {
+                let units = readers::delayed_units(view, level, from, patience).map_err(|error| error.to_string());
+                Event::DelayedRead { level, from, units }
+            }
+            Action::Scan(scan) => scan.run(view),
+            Action::FindOffsets { search } => {
+                let offsets = readers::offsets_of_time(view, &search, patience).map_err(|error| error.to_string());
+                Event::OffsetsFound { search, offsets }
+            }
+            action => return Err(Box::new(action)),
+        })
+    }
+}
+
+/// Header of 17 for a topic of two queues.
+pub(super) fn topic_fields(topic: &str) -> Vec<(&str, &str)> {
+    vec![
+        ("topic", topic),
+        ("defaultTopic", "TBW102"),
+        ("readQueueNums", "2"),
+        ("writeQueueNums", "2"),
+        ("perm", "6"),
+        ("topicFilterType", "SINGLE_TAG"),
+        ("order", "false"),
+    ]
+}
+
+/// Header of 310.
+pub(super) fn send_fields<'a>(topic: &'a str, queue: &'a str, properties: &'a str) -> Vec<(&'a str, &'a str)> {
+    vec![
+        ("a", "p"),
+        ("b", topic),
+        ("c", "TBW102"),
+        ("d", "4"),
+        ("e", queue),
+        ("f", "0"),
+        ("g", "1"),
+        ("h", "0"),
+        ("i", properties),
+        ("j", "0"),
+        ("k", "false"),
+        ("m", "false"),
+    ]
+}

@@ -1,0 +1,116 @@
+//! A commit or rollback stays in force in whatever state it arrives, and repeating it changes nothing.
+
+use super::{COMMIT, Half, ROLLBACK, ROUND, asked, end, prepare, resume, word};
+use crate::broker::engine::action::RequestId;
+use crate::broker::engine::event::Event;
+use crate::broker::testing::messages::{bench, bodies, expire_first_file};
+use crate::broker::testing::{Bench, client};
+use crate::protocol::codes::response::ILLEGAL_OPERATION;
+
+/// Brings a new transaction into a state, and returns the half message that the producer names.
+type Reach = fn(&mut Bench, Half) -> Half;
+
+fn give_up(bench: &mut Bench, half: Half) -> Half {
+    assert_eq!([(); 2].map(|()| asked(bench, ROUND).len()), [1, 0]);
+    half
+}
+
+const STATES: [(&str, Reach); 5] = [
+    ("new", |_, half| half),
+    ("checked, first copy", |bench, half| asked(bench, ROUND).pop().and(Some(half)).unwrap()),
+    ("checked, second copy", |bench, _| asked(bench, ROUND).remove(0)),
+    ("given up", give_up),
+    ("resumed", |bench, half| {
+        let half = give_up(bench, half);
+        assert_eq!(resume(bench, half.physical), 0);
+        half
+    }),
+];
+
+#[test]
+fn a_decision_is_final_in_every_state() {
+    let decisions = [(COMMIT, ROLLBACK, "a"), (ROLLBACK, COMMIT, "")];
+    for ((state, reach), (decision, opposite, expected)) in
+        STATES.iter().flat_map(|state| decisions.map(|d| (state, d)))
+    {
+        let mut bench = bench("transactionCheckMax = 1");
+        let first = prepare(&mut bench, "a", &[]);
+        let half = reach(&mut bench, first.clone());
+        assert_eq!(end(&mut bench, &half, decision), 0, "{state}");
+        let counts = bench.snapshot().transactions[0].1;
+        assert_eq!((counts.open, counts.commits.iter().sum::<u64>() + counts.rollbacks), (0, 1), "{state}");
+        for restarts in [false, true] {
+            if restarts {
+                bench = bench.reopen();
+            }
+            let before = (bench.machine.store.written(), bench.snapshot().transactions);
+            for half in [&first, &half] {
+                let codes = [
+                    end(&mut bench, half, decision),
+                    end(&mut bench, half, opposite),
+                    resume(&mut bench, half.physical),
+                ];
+                assert_eq!(codes, [0, ILLEGAL_OPERATION, ILLEGAL_OPERATION], "{decision} when {state}");
+            }
+            assert!(asked(&mut bench, ROUND).is_empty(), "{decision} when {state}");
+            assert_eq!((bench.machine.store.written(), bench.snapshot().transactions), before, "{state}");
+            assert_eq!(bodies(&bench, "t"), expected, "{state}");
+        }
+    }
+}
+
+/// The round reads the half message, and the decision arrives before or after the result, or between its own read and the result.
+#[test]
+fn a_decision_that_races_with_a_round_stays_in_force() {
+    for (checks_max, lead, (decision, opposite, expected)) in [1, 2].into_iter().flat_map(|checks_max| {
+        let decisions = [(COMMIT, ROLLBACK, "a"), (ROLLBACK, COMMIT, "")];
+        (0..3).flat_map(move |lead| decisions.map(|decision| (checks_max, lead, decision)))
+    }) {
+        let mut bench = bench(&format!("transactionCheckMax = {checks_max}"));
+        prepare(&mut bench, "a", &[]);
+        let half = asked(&mut bench, ROUND).remove(0);
+        bench.now = bench.now.plus(ROUND);
+        let round = bench.single_turn(Vec::new());
+        assert!(round.iter().any(|event| matches!(event, Event::TransactionsRead(_))), "the round reads");
+        let request =
+            Event::Request { id: RequestId(u64::MAX), client: client(1), command: word(&half, decision, &[]) };
+        let own = bench.single_turn(vec![request]);
+        let turns = match lead {
+            0 => [own, round],
+            1 => [round, own],
+            _ => [round.into_iter().chain(own).collect(), Vec::new()],
+        };
+        let later: Vec<_> = turns.into_iter().flat_map(|events| bench.single_turn(events)).collect();
+        later.into_iter().for_each(|event| bench.event(event));
+        bench.pass(0);
+        let case = format!("{decision} with {checks_max} checks, order {lead}");
+        assert_eq!(bench.answer(RequestId(u64::MAX)).unwrap().code, 0, "{case}");
+        assert_eq!(end(&mut bench, &half, opposite), ILLEGAL_OPERATION, "{case}");
+        bench.outside.clear();
+        assert_eq!((asked(&mut bench, ROUND).len(), &*bodies(&bench, "t")), (0, expected), "{case}");
+    }
+}
+
+#[test]
+fn a_rollback_of_a_copy_made_for_retention_stays_in_force() {
+    let mut bench = bench("transactionCheckInterval = 100000");
+    prepare(&mut bench, "a", &[]);
+    expire_first_file(&mut bench);
+    let copy = asked(&mut bench, 10_000).remove(0);
+    assert_eq!(end(&mut bench, &copy, ROLLBACK), 0);
+    let mut bench = bench.reopen();
+    assert_eq!([end(&mut bench, &copy, COMMIT), resume(&mut bench, copy.physical)], [ILLEGAL_OPERATION; 2]);
+}
+
+#[test]
+fn a_repeated_decision_is_not_confirmed_before_the_first_is_on_disk() {
+    let mut bench = bench("flushDiskType = \"SYNC_FLUSH\"");
+    let half = prepare(&mut bench, "a", &[]);
+    bench.jobs_run = false;
+    bench.send_together(&[word(&half, COMMIT, &[]), word(&half, COMMIT, &[])], true);
+    assert_eq!(bench.replies, []);
+    bench.jobs_run = true;
+    bench.pass(0);
+    assert_eq!(bench.replies.drain(..).map(|(_, answer)| answer.code).collect::<Vec<_>>(), [0, 0]);
+    assert_eq!((end(&mut bench, &half, COMMIT), &*bodies(&bench, "t")), (0, "a"));
+}

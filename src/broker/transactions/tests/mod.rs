@@ -1,0 +1,381 @@
+//! Transactions: ends, checks, and what a broker finds in its log.
+
+mod end_transaction;
+
+use std::sync::Arc;
+
+use crate::broker::engine::action::{Action, AfterEscape};
+use crate::broker::engine::core::{Core, Loaded};
+use crate::broker::engine::event::Event;
+use crate::broker::ha::member_group::Members;
+use crate::broker::testing::messages::{bench, bodies, messages};
+use crate::broker::testing::{Bench, command, send_fields};
+use crate::broker::transactions::GROUP;
+use crate::protocol::codes::request;
+use crate::protocol::command::Command;
+use crate::protocol::ids::{BrokerId, PhysicalOffset, QueueId};
+use crate::protocol::message_id;
+use crate::protocol::properties::{self, key};
+use crate::protocol::record::{BodyCrc, RecordView};
+use crate::protocol::topic_name::{
+    TRANSACTION_CHECK_MAX_TIME as GIVEN_UP, TRANSACTION_HALF as HALVES, TRANSACTION_OP_HALF as OPERATIONS,
+};
+use crate::store::{Append, NewMessage};
+
+pub(crate) const COMMIT: &str = "8";
+pub(super) const ROLLBACK: &str = "12";
+pub(crate) const ROUND: i64 = 30_000;
+pub(crate) const ACTING: &str =
+    "brokerId = 1\nbrokerRole = \"SLAVE\"\nenableSlaveActingMaster = true\nskipPreOnline = true";
+
+/// What a producer knows of a half message.
+#[derive(Clone, Debug)]
+pub(crate) struct Half {
+    pub(crate) id: String,
+    pub(crate) offset: String,
+    pub(crate) physical: PhysicalOffset,
+}
+
+/// Its body is its id.
+pub(crate) fn prepare(bench: &mut Bench, id: &str, more: &[(&str, &str)]) -> Half {
+    let given =
+        properties::from_pairs([("TRAN_MSG", "true"), ("UNIQ_KEY", id)].into_iter().chain(more.iter().copied()));
+    let mut send = command(request::SEND_MESSAGE_V2, &send_fields("t", "0", &given), id.to_owned());
+    send.ext.set("g", bench.now.wall);
+    let sent = bench.send(send);
+    let answer = bench.answer(sent).unwrap();
+    assert_eq!(answer.code, 0, "{:?}", answer.remark);
+    let physical = message_id::decode(answer.ext.get("msgId").unwrap()).unwrap().1;
+    Half { id: id.to_owned(), offset: answer.ext.get("queueOffset").unwrap().to_owned(), physical }
+}
+
+pub(crate) fn word(half: &Half, decision: &str, more: &[(&str, &str)]) -> Command {
+    let physical = half.physical.to_string();
+    let fields = [
+        ("producerGroup", "p"),
+        ("tranStateTableOffset", &half.offset),
+        ("commitLogOffset", &physical),
+        ("commitOrRollback", decision),
+        ("msgId", &half.id),
+        ("transactionId", &half.id),
+    ];
+    command(request::END_TRANSACTION, &[&fields, more].concat(), "")
+}
+
+fn say(bench: &mut Bench, word: Command) -> i32 {
+    let id = bench.send(word);
+    bench.answer(id).unwrap().code
+}
+
+pub(crate) fn end(bench: &mut Bench, half: &Half, decision: &str) -> i32 {
+    say(bench, word(half, decision, &[]))
+}
+
+pub(crate) fn resume(bench: &mut Bench, at: PhysicalOffset) -> i32 {
+    let id = message_id::encode(bench.machine.core.turn.store_host(), at);
+    bench.ask(request::RESUME_CHECK_HALF_MESSAGE, &[("msgId", &id)], "").code
+}
+
+/// What a producer is asked within so long.
+pub(crate) fn asked(bench: &mut Bench, millis: i64) -> Vec<Half> {
+    bench.beat(1, "g", &[]);
+    bench.pass(millis);
+    let check = |action| match action {
+        Action::Push { command, .. } if command.code == request::CHECK_TRANSACTION_STATE => {
+            let (body, field) = (command.body.to_bytes(), |name| command.ext.get(name).unwrap().to_owned());
+            let record = RecordView::parse(&body, BodyCrc::Check).unwrap();
+            assert_eq!((record.topic, record.physical_offset.to_string()), ("t", field("commitLogOffset")));
+            Some(Half {
+                id: field("transactionId"),
+                offset: field("tranStateTableOffset"),
+                physical: record.physical_offset,
+            })
+        }
+        _ => None,
+    };
+    bench.outside.drain(..).filter_map(check).collect()
+}
+
+pub(crate) fn ids(halves: &[Half]) -> String {
+    halves.iter().map(|half| half.id.as_str()).collect()
+}
+
+fn position(bench: &Bench) -> Option<i64> {
+    bench.machine.core.consumption.offsets.get(HALVES, GROUP, QueueId(0)).map(|offset| offset.0)
+}
+
+/// Another core on the same log, to which somebody else has added records; it begins to read at a half message.
+fn restart(bench: &mut Bench, added: Vec<NewMessage>, from: i64) {
+    for message in added {
+        bench
+            .machine
+            .store
+            .append(&[Append { messages: smallvec::smallvec![message] }], bench.now.wall)
+            .remove(0)
+            .unwrap();
+    }
+    let config = Arc::clone(&bench.machine.core.turn.config);
+    bench.machine.core = Core::new(config, bench.machine.store.view(), &Loaded::default(), bench.now, 8).unwrap();
+    bench.commit(HALVES, GROUP, from);
+}
+
+fn with_property(message: &NewMessage, name: &str, value: &str) -> NewMessage {
+    let mut text = String::from_utf8(message.properties.to_vec()).unwrap();
+    properties::set(&mut text, name, value);
+    NewMessage { properties: text.into(), ..message.clone() }
+}
+
+#[test]
+fn a_message_is_read_when_it_is_committed_and_once() {
+    let mut bench = bench("");
+    let [a, b] = ["a", "b"].map(|id| prepare(&mut bench, id, &[]));
+    assert_eq!((end(&mut bench, &a, "0"), bodies(&bench, "t")), (0, String::new()));
+    assert_eq!([COMMIT, COMMIT, ROLLBACK].map(|decision| end(&mut bench, &b, decision)), [0, 0, 604]);
+    assert_eq!([ROLLBACK, ROLLBACK, COMMIT].map(|decision| end(&mut bench, &a, decision)), [0, 0, 604]);
+    assert_eq!(
+        ["t", OPERATIONS].map(|topic| bodies(&bench, topic)),
+        ["b", "1,0,"],
+        "a repeated decision appends nothing"
+    );
+    let message = &messages(&bench, "t")[0];
+    assert_eq!((message.sys_flag, message.prepared_transaction_offset), (8, b.physical));
+    assert_eq!(ids(&asked(&mut bench, ROUND)), "");
+    let (_, counts) = bench.snapshot().transactions[0];
+    assert_eq!((counts.open, counts.commits[0], counts.rollbacks), (0, 1, 1));
+}
+
+#[test]
+fn a_word_that_does_not_fit_changes_nothing() {
+    let mut bench = bench("");
+    bench.produce("t", 1, "no half message", "");
+    let a = prepare(&mut bench, "a", &[]);
+    let wrong: [&[(&str, &str)]; 6] = [
+        &[("producerGroup", "other")],
+        &[("tranStateTableOffset", "1")],
+        &[("commitLogOffset", "0")],
+        &[("commitLogOffset", "-7")],
+        &[("transactionId", "b"), ("msgId", "b")],
+        &[("commitOrRollback", "4")],
+    ];
+    assert_eq!(wrong.map(|fields| say(&mut bench, word(&a, COMMIT, fields))), [1, 1, 1, 1, 1, 29]);
+    assert_eq!(resume(&mut bench, PhysicalOffset(0)), 1);
+    assert_eq!((ids(&asked(&mut bench, ROUND)), bodies(&bench, "t")), ("a".to_owned(), String::new()));
+}
+
+#[test]
+fn transactions_can_be_switched_off_and_a_retry_is_none() {
+    let mut bench = bench("rejectTransactionMessage = true");
+    assert_eq!(["t", "%RETRY%g"].map(|topic| bench.produce(topic, 0, "x", "TRAN_MSG\u{1}true").code), [16, 0]);
+    assert_eq!(bodies(&bench, "%RETRY%g"), "x");
+}
+
+#[test]
+fn any_copy_ends_the_transaction() {
+    for first in 0..3 {
+        let mut bench = bench("");
+        let mut copies = vec![prepare(&mut bench, "a", &[])];
+        (0..2).for_each(|_| copies.extend(asked(&mut bench, ROUND)));
+        assert_eq!(ids(&copies), "aaa");
+        copies.rotate_left(first);
+        for copy in &copies {
+            assert_eq!((end(&mut bench, copy, COMMIT), bodies(&bench, "t")), (0, "a".to_owned()));
+        }
+        assert_eq!((asked(&mut bench, ROUND).len(), &bodies(&bench, OPERATIONS)[..6]), (0, "0,1,2,"));
+    }
+}
+
+#[test]
+fn nobody_is_asked_before_the_timeout_or_within_the_immunity() {
+    let mut bench = bench("transactionCheckInterval = 1000\ntransactionCheckMax = 1");
+    prepare(&mut bench, "a", &[]);
+    let [b, _, d] = [("b", "9"), ("c", "2"), ("d", "60")]
+        .map(|(id, seconds)| prepare(&mut bench, id, &[(key::CHECK_IMMUNITY_TIME_IN_SECONDS, seconds)]));
+    let seconds: Vec<_> = (0..10).map(|_| ids(&asked(&mut bench, 1_000))).collect();
+    assert_eq!(seconds, ["", "", "c", "", "", "a", "", "", "", "b"]);
+    assert_eq!([&b, &d].map(|half| end(&mut bench, half, COMMIT)), [604, 0]);
+    assert_eq!(say(&mut bench, word(&b, COMMIT, &[("fromTransactionCheck", "true")])), 0);
+    assert_eq!(bodies(&bench, "t"), "db");
+}
+
+#[test]
+fn what_was_given_up_can_be_resumed_or_committed_late() {
+    let mut bench = bench("transactionCheckMax = 2");
+    let [a, b] = ["a", "b"].map(|id| prepare(&mut bench, id, &[]));
+    assert_eq!([(); 4].map(|()| ids(&asked(&mut bench, ROUND))), ["ab", "ab", "", ""]);
+    assert_eq!(bodies(&bench, GIVEN_UP), "ab");
+    assert!(bench.machine.core.catalogue.topics.get(GIVEN_UP).is_some());
+    assert_eq!([(); 2].map(|()| resume(&mut bench, a.physical)), [0, 0]);
+    assert_eq!([(); 2].map(|()| end(&mut bench, &b, COMMIT)), [0, 0]);
+    let again = asked(&mut bench, ROUND);
+    assert_eq!((ids(&again), end(&mut bench, &again[0], COMMIT)), ("a".to_owned(), 0));
+    restart(&mut bench, Vec::new(), 0);
+    assert_eq!((resume(&mut bench, a.physical), end(&mut bench, &b, COMMIT)), (604, 0));
+    assert_eq!((asked(&mut bench, ROUND).len(), bodies(&bench, "t")), (0, "ba".to_owned()));
+}
+
+#[test]
+fn a_round_asks_about_many_step_by_step() {
+    let mut bench = bench("");
+    for number in 0..150 {
+        prepare(&mut bench, &number.to_string(), &[]);
+    }
+    assert_eq!([ROUND, 10, 10, 10].map(|millis| asked(&mut bench, millis).len()), [64, 64, 22, 0]);
+}
+
+#[test]
+fn a_committed_message_counts_as_the_operation() {
+    let mut bench = bench("messageIndexEnable = false");
+    let [_, b, c] = ["a", "b", "c"].map(|id| prepare(&mut bench, id, &[]));
+    let half = messages(&bench, HALVES).remove(1);
+    restart(
+        &mut bench,
+        vec![NewMessage { topic: "t".into(), sys_flag: 8, prepared_transaction_offset: b.physical, ..half }],
+        0,
+    );
+    assert_eq!(end(&mut bench, &c, COMMIT), 0, "it waits until the log is read");
+    assert_eq!(bodies(&bench, OPERATIONS), "1,2,");
+    assert_eq!(ids(&asked(&mut bench, ROUND)), "a");
+}
+
+#[test]
+fn copies_that_java_made_end_with_their_first() {
+    for from in [0, 4] {
+        let mut bench = bench("");
+        let [.., c, d] = ["a", "b", "c", "d"].map(|id| prepare(&mut bench, id, &[]));
+        assert_eq!((end(&mut bench, &c, COMMIT), end(&mut bench, &d, ROLLBACK)), (0, 0));
+        let halves = messages(&bench, HALVES);
+        let added = vec![
+            with_property(&halves[0], key::TRANSACTION_CHECK_TIMES, "1"),
+            with_property(&halves[1], key::TRANSACTION_PREPARED_QUEUE_OFFSET, "1"),
+            with_property(&halves[2], key::TRANSACTION_CHECK_TIMES, "1"),
+            NewMessage { body: "1".into(), ..messages(&bench, OPERATIONS).remove(0) },
+        ];
+        restart(&mut bench, added, from);
+        assert_eq!(ids(&asked(&mut bench, ROUND)), "a", "from {from}");
+    }
+}
+
+#[test]
+fn the_offset_passes_only_what_has_ended_on_disk() {
+    let mut bench = bench("");
+    let [a, _] = ["a", "b"].map(|id| prepare(&mut bench, id, &[]));
+    bench.jobs_run = false;
+    end(&mut bench, &a, COMMIT);
+    (0..3).for_each(|_| bench.pass(1_000));
+    assert!(position(&bench) <= Some(0));
+    bench.jobs_run = true;
+    (0..25).for_each(|_| bench.pass(1_000));
+    assert_eq!(position(&bench), Some(1));
+    restart(&mut bench, Vec::new(), 9);
+    bench.pass(0);
+    assert_eq!(position(&bench), Some(0), "that of a longer log goes back at once");
+    assert_eq!(ids(&asked(&mut bench, ROUND)), "b");
+}
+
+#[test]
+#[expect(clippy::disallowed_methods, reason = "the test makes a file old")]
+fn a_half_message_outlives_its_file() {
+    let mut bench = bench("transactionCheckInterval = 100000");
+    prepare(&mut bench, "a", &[]);
+    while bench.machine.store.written().0 < 1_100_000 {
+        bench.produce("t", 1, &"x".repeat(2_000), "");
+    }
+    let file = bench.machine.core.turn.config.store.commit_log.join("00000000000000000000");
+    std::fs::File::open(&file).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+    for _ in 0..90 {
+        bench.ask(request::DELETE_EXPIRED_COMMITLOG, &[], "");
+        assert_eq!(ids(&asked(&mut bench, 1_000)), "");
+    }
+    assert!(!file.exists());
+    let check = asked(&mut bench, 10_000).remove(0);
+    assert_eq!((end(&mut bench, &check, COMMIT), bodies(&bench, "t")), (0, "a".to_owned()));
+}
+
+#[test]
+fn an_acting_slave_hands_open_transactions_over_once() {
+    let mut master = bench("");
+    let [a, _] = ["a", "b"].map(|id| prepare(&mut master, id, &[]));
+    end(&mut master, &a, ROLLBACK);
+    let mut slave = Bench::with(ACTING);
+    [HALVES, OPERATIONS].iter().flat_map(|topic| messages(&master, topic)).for_each(|message| slave.copied(message));
+    let round = |slave: &mut Bench, result: Result<(), String>| {
+        slave.pass(ROUND);
+        let mut handed = String::new();
+        for action in std::mem::take(&mut slave.outside) {
+            if let Action::Escape { message, then: then @ AfterEscape::Half { .. }, .. } = action {
+                handed.extend([&*message.topic, std::str::from_utf8(&message.body).unwrap()]);
+                slave.event(Event::Escaped { then, result: result.clone() });
+            }
+        }
+        (handed, position(slave))
+    };
+    assert_eq!(round(&mut slave, Ok(())), (String::new(), None), "while it has a master");
+    slave.event(Event::Members(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
+    assert_eq!(round(&mut slave, Err("no master".to_owned())), ("tb".to_owned(), Some(1)));
+    assert_eq!(round(&mut slave, Ok(())), ("tb".to_owned(), Some(2)));
+    assert_eq!(round(&mut slave, Ok(())), (String::new(), Some(2)));
+}
+
+#[test]
+fn a_slave_that_steps_back_finishes_one_transaction_and_leaves_the_others_to_its_master() {
+    let mut master = bench("");
+    ["a", "b"].into_iter().for_each(|id| drop(prepare(&mut master, id, &[])));
+    let mut slave = Bench::with(&format!("{ACTING}\ntransactionCheckInterval = 1000"));
+    messages(&master, HALVES).into_iter().for_each(|message| slave.copied(message));
+    slave.event(Event::Members(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
+    slave.pass(ROUND);
+    let Some(Action::Escape { then, .. }) = slave.outside.pop() else { panic!("nothing is handed over") };
+    let step_back = |slave: &mut Bench| slave.ask(crate::protocol::codes::own::STEP_BACK, &[], "").code;
+    assert_eq!(step_back(&mut slave), 2);
+    slave.event(Event::Escaped { then, result: Ok(()) });
+    assert_eq!((step_back(&mut slave), position(&slave)), (0, Some(1)));
+    (0..9).for_each(|_| slave.pass(1_000));
+    assert!(!slave.outside.iter().any(|action| matches!(action, Action::Escape { .. })));
+}
+
+#[test]
+fn an_acting_slave_hands_nothing_over_that_its_offset_cannot_pass() {
+    let mut master = bench("");
+    prepare(&mut master, "a", &[]);
+    for id in ["b", "c"] {
+        prepare(&mut master, id, &[(key::CHECK_IMMUNITY_TIME_IN_SECONDS, "1")]);
+    }
+    let mut slave = Bench::with(&format!("{ACTING}\ntransactionCheckInterval = 1000"));
+    messages(&master, HALVES).into_iter().for_each(|message| slave.copied(message));
+    slave.event(Event::Members(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
+    let mut round = |millis, refused: &str| {
+        slave.pass(millis);
+        let mut taken = 0;
+        while let Some(action) = slave.outside.pop() {
+            if let Action::Escape { message, then, .. } = action {
+                let result = if message.body == refused { Err("no master".to_owned()) } else { Ok(()) };
+                taken += i32::from(result.is_ok());
+                slave.event(Event::Escaped { then, result });
+            }
+        }
+        (taken, position(&slave).unwrap_or(0))
+    };
+    assert_eq!([round(2_000, ""), round(ROUND, "b"), round(ROUND, "")], [(0, 0), (1, 1), (2, 3)]);
+}
+
+#[test]
+fn a_message_is_the_same_whether_it_was_kept_or_read_for_its_commit() {
+    let stale = [(key::REAL_TOPIC, "old"), (key::TRANSACTION_CHECK_TIMES, "3"), (key::TRANSACTION_ID, "old")];
+    for more in [&[][..], &[(key::PRODUCER_GROUP, "p"), ("colour", "red")], &stale] {
+        let [kept, read] = [false, true].map(|forgets| {
+            let mut bench = bench("");
+            let half = prepare(&mut bench, "a", more);
+            if forgets {
+                restart(&mut bench, Vec::new(), 0);
+            }
+            assert_eq!(end(&mut bench, &half, COMMIT), 0);
+            messages(&bench, "t").remove(0)
+        });
+        assert_eq!(format!("{kept:?}"), format!("{read:?}"));
+        let names = [key::PRODUCER_GROUP, key::TRANSACTION_ID, key::REAL_TOPIC, key::TRANSACTION_CHECK_TIMES];
+        assert_eq!(
+            names.map(|name| properties::get_stored(&kept.properties, name)),
+            [Some("p"), Some("a"), None, None]
+        );
+    }
+}
