@@ -118,7 +118,7 @@ impl Store {
     fn become_leader(&mut self, numbered: Numbered) {
         assert_eq!(numbered.end, self.written(), "nothing is appended while numbers are counted");
         let from = numbered.end;
-        numbered.assign(&self.shared);
+        numbered.assign(&self.shared, self.follow.dispatched());
         self.shared.queues.end_as_told(true);
         self.shared.tombstones.inherit(from);
         self.tail_changes = numbered.changes;

@@ -346,8 +346,8 @@ pub enum AfterAppend {
     },
     /// An operator has deleted a topic.
     Tombstone {
-        /// Who waits.
-        to: RequestId,
+        /// Who waits; nobody for a retry topic that is deleted with its topic or group.
+        to: Option<RequestId>,
         /// The topic.
         topic: Arc<str>,
     },

@@ -330,7 +330,9 @@ impl Core {
             }
             AfterAppend::Tombstone { to, topic } => {
                 let answer = tombstone::appended(&mut self.catalogue, &self.turn, topic, result);
-                self.answer(to, answer, actions);
+                if let Some(to) = to {
+                    self.answer(to, answer, actions);
+                }
             }
             AfterAppend::Recall { recall, goal } => recall::appended(self, &recall, goal, result, actions),
             AfterAppend::Delayed { level, offset, topic } => match result {

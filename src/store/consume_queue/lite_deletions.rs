@@ -7,7 +7,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use super::lite::{self, LITE_QUEUE};
+use super::lite::LITE_QUEUE;
 use super::queue::Numbering;
 use crate::protocol::ids::{QueueId, QueueOffset};
 use crate::protocol::lite::split;
@@ -74,20 +74,7 @@ pub(crate) fn apply(shared: &Shared, record: &RecordView<'_>, numbering: Numberi
         }
         LiteDeletion::Parent(topic) => shared.queues.lite(Some(topic)),
     });
-    names.map(|name| (name.to_string(), remove(shared, &name, numbering))).collect()
-}
-
-/// The next message makes the queue again and counts from 0. If the leader has numbered messages behind the record
-/// already, the new queue begins with those numbers instead, so that no send has to wait for a deletion to commit.
-fn remove(shared: &Shared, name: &str, numbering: Numbering) -> usize {
-    let mut units = 0;
-    for old in shared.queues.remove(name) {
-        if let Some(next) = old.assigned_ahead(numbering) {
-            lite::queue(shared, name).assign_from(next);
-        }
-        units += old.delete();
-    }
-    units
+    names.map(|name| (name.to_string(), shared.queues.remove_at_record(&name, numbering))).collect()
 }
 
 #[cfg(test)]

@@ -20,7 +20,8 @@ use crate::store::shared::Shared;
 pub(crate) struct Numbered {
     /// The log ended here.
     pub(crate) end: PhysicalOffset,
-    queues: Vec<(Arc<Queue>, QueueOffset)>,
+    /// Each queue with its next number and the position of its last record.
+    queues: Vec<(Arc<Queue>, QueueOffset, PhysicalOffset)>,
     /// Changes of the tables of the group among the records: where each starts, and the record.
     pub(crate) changes: Vec<(PhysicalOffset, Bytes)>,
 }
@@ -31,10 +32,16 @@ impl Numbered {
         Numbered { end, queues: Vec::new(), changes: Vec::new() }
     }
 
-    /// All queues assign from here on.
-    pub(crate) fn assign(&self, shared: &Shared) {
+    /// All queues assign from here on. Dispatch went on during the count, up to `dispatched`, and may have removed queues.
+    pub(crate) fn assign(&self, shared: &Shared, dispatched: PhysicalOffset) {
         shared.queues.all().iter().for_each(|queue| queue.assign_from_end());
-        self.queues.iter().for_each(|(queue, next)| queue.assign_from(*next));
+        for (queue, next, last) in &self.queues {
+            if queue.is_deleted() && *last >= dispatched {
+                shared.queues.successor(queue).assign_from(*next);
+            } else {
+                queue.assign_from(*next);
+            }
+        }
     }
 }
 
@@ -55,10 +62,10 @@ pub(crate) fn count(
             return ControlFlow::Continue(());
         }
         if let Some(queue) = dispatcher::queue_of(shared, record) {
-            queues.insert(queue.serial, (queue, record.queue_offset + 1));
+            queues.insert(queue.serial, (queue, record.queue_offset + 1, record.physical_offset));
             if let Some((name, offset)) = lite::place_of(record) {
                 let queue = lite::queue(shared, name);
-                queues.insert(queue.serial, (queue, offset + 1));
+                queues.insert(queue.serial, (queue, offset + 1, record.physical_offset));
             }
         }
         ControlFlow::Continue(())

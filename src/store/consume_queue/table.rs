@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use hashbrown::HashMap;
 
 use super::end_offsets::Told;
-use super::queue::{Due, Queue, QueueWrite, TailsDue, UNIT_BYTES, Unit};
+use super::queue::{Due, Numbering, Queue, QueueWrite, TailsDue, UNIT_BYTES, Unit};
 use super::tail::Slabs;
 use crate::env::{Disk, OpenMode};
 use crate::protocol::ids::{PhysicalOffset, QueueId};
@@ -111,6 +111,11 @@ impl Queues {
         table.get(topic)?.get(queue).cloned()
     }
 
+    /// Whether a topic has queues.
+    pub(super) fn has(&self, topic: &str) -> bool {
+        self.table.read().unwrap_or_else(PoisonError::into_inner).contains_key(topic)
+    }
+
     /// Topics that have queues, by name.
     pub(crate) fn topics(&self) -> Vec<Arc<str>> {
         let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
@@ -153,6 +158,27 @@ impl Queues {
             .cloned()
             .chain(below.iter().flat_map(|name| self.remove(name)))
             .collect()
+    }
+
+    /// Removes a topic's queues while the record that deletes them is dispatched. Returns the number of units that
+    /// memory held for them; [`Queues::delete_files`] must follow.
+    ///
+    /// The next message makes a queue again and counts from 0. If the leader has numbered messages behind the record
+    /// already, the new queue begins with those numbers instead, so that no send has to wait for a deletion to commit.
+    pub(super) fn remove_at_record(&self, topic: &str, numbering: Numbering) -> usize {
+        let mut units = 0;
+        for old in self.remove(topic) {
+            if let Some(next) = old.assigned_ahead(numbering) {
+                self.successor(&old).assign_from(next);
+            }
+            units += old.delete();
+        }
+        units
+    }
+
+    /// The queue that takes the place of a removed one.
+    pub(super) fn successor(&self, removed: &Queue) -> Arc<Queue> {
+        self.get_or_create(&removed.topic, removed.id, || Arc::clone(&removed.topic))
     }
 
     /// A name comes into the table.

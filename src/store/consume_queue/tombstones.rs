@@ -4,12 +4,16 @@
 //! a tombstone: a message of [`TOPIC_TOMBSTONES`] whose body is the topic's name. A waiting message that stands before a tombstone of its topic is
 //! dropped instead of being delivered or copied forward. Every replica has the tombstones with the log, and retention deletes a tombstone only after all
 //! records before it.
+//!
+//! A replica also deletes the topic's queues when it dispatches the tombstone. It cannot rely on its copy of the topic
+//! table, because the topic may have been created again before the next copy.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use hashbrown::HashMap;
 
+use super::queue::Numbering;
 use crate::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name::TOPIC_TOMBSTONES;
@@ -18,12 +22,26 @@ use crate::store::error::{Error, ReadError};
 use crate::store::read::queue_scan::RunLimit;
 use crate::store::read::view::View;
 use crate::store::recovery::corruption;
+use crate::store::shared::Shared;
 
 /// Tombstones that are remembered. With more within the retention time, the oldest are forgotten.
 const TOMBSTONES_MAX: usize = 200_000;
 
 /// One read of the tombstones at startup.
 const RUN: RunLimit = RunLimit { messages: 4_096, bytes: 1 << 20 };
+
+/// The topic that a tombstone names; none if the record is damaged.
+fn deleted_topic<'r>(tombstone: &RecordView<'r>) -> Option<&'r str> {
+    str::from_utf8(tombstone.body).ok().filter(|_| !corruption::is_lost(tombstone))
+}
+
+/// Removes the queues of a tombstone's topic, if it has any. Returns the topic with the number of units that memory held
+/// for it; the caller has their files deleted.
+pub(crate) fn apply(shared: &Shared, tombstone: &RecordView<'_>, numbering: Numbering) -> Option<(String, usize)> {
+    // The leader that wrote the tombstone deleted the queues then. Those that it has now belong to a new topic.
+    let topic = deleted_topic(tombstone).filter(|topic| numbering != Numbering::Own && shared.queues.has(topic))?;
+    Some((topic.to_owned(), shared.queues.remove_at_record(topic, numbering)))
+}
 
 /// The tombstones that have been dispatched.
 #[derive(Default)]
@@ -59,9 +77,7 @@ impl Tombstones {
 
     /// Remembers the next tombstone of the log, which begins at `first`.
     pub(crate) fn add(&self, record: &RecordView<'_>, first: PhysicalOffset) {
-        if let Ok(topic) = str::from_utf8(record.body)
-            && !corruption::is_lost(record)
-        {
+        if let Some(topic) = deleted_topic(record) {
             self.lock().add(record.physical_offset, topic.into(), first);
         }
     }

@@ -16,6 +16,7 @@ use crate::store::commit_log::append::{Digested, Place};
 use crate::store::consume_queue::lite;
 use crate::store::consume_queue::lite_deletions;
 use crate::store::consume_queue::queue::{Numbering, Pushed, Queue, Unit};
+use crate::store::consume_queue::tombstones;
 use crate::store::files::layout;
 use crate::store::index::Key;
 use crate::store::recovery::corruption;
@@ -90,10 +91,13 @@ pub(crate) fn is_change(shared: &Shared, record: &RecordView<'_>) -> bool {
     shared.options.commits.is_some() && matches!(record.topic, topic_name::DLEDGER_TABLES | topic_name::DLEDGER_OFFSETS)
 }
 
-/// Forgets the queues that a record deletes, those of a topic of a DLedger group or of lite topics: their older messages
+/// Forgets the queues that a record deletes, those of a topic or of lite topics: their older messages
 /// are dispatched, and what follows them counts from 0 again. Returns each topic with the number of units that memory
 /// held of it; their files are still to be deleted.
 pub(crate) fn forget_gone(shared: &Shared, record: &RecordView<'_>, numbering: Numbering) -> Vec<(String, usize)> {
+    if record.topic == topic_name::TOPIC_TOMBSTONES {
+        return tombstones::apply(shared, record, numbering).into_iter().collect();
+    }
     if !is_change(shared, record) {
         return lite_deletions::apply(shared, record, numbering);
     }

@@ -28,7 +28,7 @@ use crate::protocol::headers::group_admin::{
 use crate::protocol::ids::QueueId;
 use crate::protocol::topic_name;
 
-use super::topics::{QUEUES_MAX, page, remove_topics};
+use super::topics::{QUEUES_MAX, page, remove_retry_topics};
 use crate::broker::metadata::attributes::alter_group;
 use crate::broker::requests::body::body;
 use crate::broker::requests::{ok, ok_json};
@@ -85,7 +85,7 @@ pub(crate) fn delete_group(core: &mut Core, command: &Command, actions: &mut Vec
     lite::delete_group(core, group, actions);
     let keeps_offsets = !header.clean_offset && !is_lite;
     let retry_topics = RetryTopics::of(core).deleting_group(&group.into(), keeps_offsets);
-    remove_topics(core, now, retry_topics, actions);
+    remove_retry_topics(core, now, retry_topics, actions);
     if core.catalogue.groups.remove(now, group) {
         tracing::info!(broker = %core.turn.identity, group, clean_offset = header.clean_offset, "group deleted");
     }

@@ -24,8 +24,8 @@ pub(crate) fn message(turn: &Turn, topic: &str) -> Option<NewMessage> {
     Some(system_message(topic_name::TOPIC_TOMBSTONES, turn.time.wall, turn.store_host(), String::new(), body))
 }
 
-/// The append of a tombstone, after which `to` gets the response to its deletion.
-pub(crate) fn append(catalogue: &mut Catalogue, turn: &Turn, to: RequestId, topic: &str) -> Option<Action> {
+/// The append of a tombstone, after which `to`, if any, gets the response to its deletion.
+pub(crate) fn append(catalogue: &mut Catalogue, turn: &Turn, to: Option<RequestId>, topic: &str) -> Option<Action> {
     let messages = Append { messages: smallvec![message(turn, topic)?] };
     let topic: Arc<str> = topic.into();
     catalogue.tombstones.begin(turn, Arc::clone(&topic));

@@ -60,9 +60,11 @@ impl Core {
         self.catalogue.check_open(&self.turn, name)?;
         lite::delete_parent(self, name, actions);
         let topics = RetryTopics::of(self).deleting_topic(&name.into());
-        let needs_tombstone = self.leadership.log.member.is_none() && topics.iter().any(|topic| **topic == *name);
-        remove_topics(self, now, topics, actions);
-        if needs_tombstone && let Some(append) = tombstone::append(&mut self.catalogue, &self.turn, to, name) {
+        let (named, retry_topics): (Vec<_>, Vec<_>) = topics.into_iter().partition(|topic| **topic == *name);
+        let needs_tombstone = self.leadership.log.member.is_none() && !named.is_empty();
+        remove_topics(self, now, named, actions);
+        remove_retry_topics(self, now, retry_topics, actions);
+        if needs_tombstone && let Some(append) = tombstone::append(&mut self.catalogue, &self.turn, Some(to), name) {
             actions.push(append);
             return Ok(Outcome::Later);
         }
@@ -88,8 +90,17 @@ impl Core {
     }
 }
 
+/// Deletes retry topics with their topic or group. Their tombstones delete the queues at the slaves.
+pub(super) fn remove_retry_topics(core: &mut Core, now: Millis, topics: Vec<Arc<str>>, actions: &mut Vec<Action>) {
+    let needs_tombstone =
+        |topic: &&Arc<str>| core.leadership.log.member.is_none() && core.catalogue.topics.get(topic).is_some();
+    let existing: Vec<_> = topics.iter().filter(needs_tombstone).cloned().collect();
+    remove_topics(core, now, topics, actions);
+    actions.extend(existing.iter().filter_map(|topic| tombstone::append(&mut core.catalogue, &core.turn, None, topic)));
+}
+
 /// Deletes topics with their queues and offsets.
-pub(super) fn remove_topics(core: &mut Core, now: Millis, topics: Vec<Arc<str>>, actions: &mut Vec<Action>) {
+fn remove_topics(core: &mut Core, now: Millis, topics: Vec<Arc<str>>, actions: &mut Vec<Action>) {
     for topic in topics {
         core.catalogue.topics.remove(now, &topic);
         // In a DLedger group its queues and offsets go when that is committed.

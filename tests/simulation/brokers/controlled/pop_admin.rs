@@ -38,6 +38,9 @@ impl World {
         use request::{GET_ALL_CONSUMER_OFFSET, GET_ALL_SUBSCRIPTIONGROUP_CONFIG, GET_ALL_TOPIC_CONFIG};
         for code in [GET_ALL_TOPIC_CONFIG, GET_ALL_SUBSCRIPTIONGROUP_CONFIG, GET_ALL_CONSUMER_OFFSET] {
             let copy = move |world: &mut World, answer: Command| {
+                if code == GET_ALL_CONSUMER_OFFSET {
+                    world.tell(|| format!("offsets of {master}: {}", String::from_utf8_lossy(&answer.body.to_bytes())));
+                }
                 for slave in (0..world.draws.groups[0]).filter(|slave| *slave != master) {
                     if world.processes[slave].is_up && answer.code == response::SUCCESS {
                         let fetched = table(code, &answer.body.to_bytes());
@@ -55,6 +58,7 @@ fn run(number: u64) -> Result<Client, String> {
     let (mut world, seed) = World::without_faults_that_takes_nothing_back(number);
     // A master that loses its lease by chance may be replaced by a slave without its tables.
     world.draws.mishaps = 0;
+    world.tells = std::env::var("SIM_SEED").is_ok();
     let (mut client, mut all_up_since) = (Client::new(seed, None), 0);
     let answers = Rc::new(RefCell::new(Vec::new()));
     while world.now < WHOLE_BY && (world.now < ADMINISTERS_UNTIL || client.check_done().is_err()) {
@@ -82,6 +86,7 @@ fn run(number: u64) -> Result<Client, String> {
         {
             let is_operation =
                 ![request::SEND_MESSAGE_V2, request::POP_MESSAGE, request::ACK_MESSAGE].contains(&command.code);
+            world.tell(|| format!("{master} is asked for {} {:?}", command.code, command.ext));
             let answers = Rc::clone(&answers);
             let keep = move |_: &mut World, answer| answers.borrow_mut().push((request, answer, is_operation));
             world.ask_broker(master, command, Box::new(keep));
@@ -93,4 +98,10 @@ fn run(number: u64) -> Result<Client, String> {
 #[test]
 fn pop_admin_seeds_under_controllers() {
     run_seeds(SEEDS, run);
+}
+
+/// A topic is deleted and created again, and one of its queues gets no new message before a slave becomes master.
+#[test]
+fn a_deleted_topics_messages_do_not_come_back_at_a_former_slave() {
+    assert_eq!([100_000, 100_005].map(|seed| run(seed).err()), [None, None]);
 }
