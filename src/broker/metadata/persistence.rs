@@ -45,6 +45,11 @@ impl Persistence {
         Persistence { offsets_saved: now, delays_saved: now, ..Persistence::default() }
     }
 
+    /// Changed consumer offsets are written now instead of after their interval.
+    pub fn save_offsets_now(&mut self, now: Moment, config: &Broker) {
+        self.offsets_saved = now.plus(-millis(config.consumer_offset_flush_interval));
+    }
+
     /// Answers a request when the file's next write is on disk.
     pub fn answer_after(&mut self, file: ConfigFile, to: RequestId, response: Command) {
         self.files.entry(file).or_default().next.push((to, response));

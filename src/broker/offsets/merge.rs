@@ -42,6 +42,12 @@ impl ConsumerOffsets {
         self.version = version;
     }
 
+    /// Whether the master has moved back or deleted offsets since the last copy. A DLedger member reads that in the log.
+    #[must_use]
+    pub fn lacks_rewinds_of(&self, master: &ConsumerOffsets) -> bool {
+        self.position.is_none() && master.rewinds.unknown_to(&self.rewinds).next().is_some()
+    }
+
     /// A pair that only this member has was deleted while it was away, and its record would count as older than the table.
     fn adopt_whole(&mut self, leader: ConsumerOffsets) {
         let ConsumerOffsets { committed, version, position, .. } = leader;

@@ -16,7 +16,7 @@ use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::protocol::codes::response;
 use crate::protocol::command::Command;
-use crate::protocol::ids::{Moment, PhysicalOffset, millis};
+use crate::protocol::ids::{Moment, PhysicalOffset};
 
 /// How long a response waits for its records to be appended. Tools give up after 5 s.
 const APPEND_MILLIS: i64 = 1_500;
@@ -77,8 +77,7 @@ pub fn expect(core: &mut Core, to: RequestId) -> Result<(), Error> {
     };
     core.pops.admin_answers.expected.insert(to, Expected { tenure, files });
     // The offsets are due now, so that they are written together with the other tables.
-    let interval = millis(core.turn.config.consumer_offset_flush_interval);
-    core.answers.files.offsets_saved = core.turn.time.steady.plus(-interval);
+    core.answers.files.save_offsets_now(core.turn.time.steady, &core.turn.config);
     Ok(())
 }
 

@@ -172,6 +172,8 @@ impl Core {
             let (topics, view) = (&self.catalogue.topics, &self.turn.view);
             let is_known = |topic: &str| topics.get(crate::protocol::lite::topic_of(topic)).is_some();
             self.consumption.offsets.lower(|topic, queue| is_known(topic).then(|| view.next_number(topic, queue)));
+            // A master that restarts may be elected again, with the offsets of its file.
+            self.answers.files.save_offsets_now(self.turn.time.steady, &self.turn.config);
             self.lead_group(self.turn.time.wall, term, actions);
         }
     }

@@ -105,3 +105,9 @@ fn pop_admin_seeds_under_controllers() {
 fn a_deleted_topics_messages_do_not_come_back_at_a_former_slave() {
     assert_eq!([100_000, 100_005].map(|seed| run(seed).err()), [None, None]);
 }
+
+/// A slave copies the offsets after a deletion or a skip, becomes master, loses its power and is elected again.
+#[test]
+fn old_offsets_do_not_come_back_from_a_former_slaves_file() {
+    assert_eq!([100_216, 100_061].map(|seed| run(seed).err()), [None, None]);
+}

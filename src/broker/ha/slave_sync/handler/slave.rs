@@ -51,7 +51,13 @@ impl Core {
             Fetched::RequestModes(table) => self.consumption.modes.adopt(table),
             // What consumers and delay levels have done here is further than what the master knows; it takes that over when it joins.
             Fetched::ConsumerOffsets(_) | Fetched::DelayOffsets(_) if self.leadership.part.is_acting() => {}
-            Fetched::ConsumerOffsets(offsets) => self.consumption.offsets.adopt(*offsets),
+            Fetched::ConsumerOffsets(offsets) => {
+                // After a crash, the higher offsets of the old file would make this broker skip messages as a master.
+                if self.consumption.offsets.lacks_rewinds_of(&offsets) {
+                    self.answers.files.save_offsets_now(self.turn.time.steady, &self.turn.config);
+                }
+                self.consumption.offsets.adopt(*offsets);
+            }
             Fetched::DelayOffsets(_) if !self.schedule.delays.is_idle() => {}
             Fetched::DelayOffsets(content) => {
                 if let Err(error) = self.schedule.delays.adopt(&content) {
