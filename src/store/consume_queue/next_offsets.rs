@@ -9,7 +9,9 @@ use bytes::Bytes;
 
 use super::lite;
 use super::queue::Queue;
+use super::tombstones;
 use crate::protocol::ids::{PhysicalOffset, QueueOffset};
+use crate::protocol::topic_name::TOPIC_TOMBSTONES;
 use crate::store::commit_log::iter::walk;
 use crate::store::dispatch::dispatcher;
 use crate::store::error::Error;
@@ -20,7 +22,7 @@ use crate::store::shared::Shared;
 pub(crate) struct Numbered {
     /// The log ended here.
     pub(crate) end: PhysicalOffset,
-    /// Each queue with its next number and the position of its last record.
+    /// Each queue with its next number and the position of its last record or tombstone.
     queues: Vec<(Arc<Queue>, QueueOffset, PhysicalOffset)>,
     /// Changes of the tables of the group among the records: where each starts, and the record.
     pub(crate) changes: Vec<(PhysicalOffset, Bytes)>,
@@ -53,10 +55,21 @@ pub(crate) fn count(
     to: PhysicalOffset,
     deleted: &HashMap<String, PhysicalOffset>,
 ) -> Result<Numbered, Error> {
-    let (mut queues, mut changes) = (BTreeMap::new(), Vec::new());
+    let mut queues: BTreeMap<u64, (Arc<Queue>, QueueOffset, PhysicalOffset)> = BTreeMap::new();
+    let mut changes = Vec::new();
     walk(shared, from, to, |record| {
         if dispatcher::is_change(shared, record) && !corruption::is_lost(record) {
             changes.push((record.physical_offset, Bytes::copy_from_slice(record.bytes)));
+        }
+        if record.topic == TOPIC_TOMBSTONES
+            && let Some(topic) = tombstones::deleted_topic(record)
+        {
+            // The topic counts from 0 again. Dispatch may already have removed queues that were counted here.
+            let counted = queues.values().map(|(queue, ..)| queue).filter(|queue| *queue.topic == *topic);
+            let restarted: Vec<_> = counted.cloned().chain(shared.queues.of_topic(topic)).collect();
+            for queue in restarted {
+                queues.insert(queue.serial, (queue, QueueOffset(0), record.physical_offset));
+            }
         }
         if deleted.get(record.topic).is_some_and(|written| record.physical_offset < *written) {
             return ControlFlow::Continue(());

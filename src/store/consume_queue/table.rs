@@ -116,6 +116,12 @@ impl Queues {
         self.table.read().unwrap_or_else(PoisonError::into_inner).contains_key(topic)
     }
 
+    /// The queues of a topic.
+    pub(super) fn of_topic(&self, topic: &str) -> Vec<Arc<Queue>> {
+        let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
+        table.get(topic).into_iter().flat_map(TopicQueues::iter).cloned().collect()
+    }
+
     /// Topics that have queues, by name.
     pub(crate) fn topics(&self) -> Vec<Arc<str>> {
         let table = self.table.read().unwrap_or_else(PoisonError::into_inner);

@@ -31,7 +31,7 @@ const TOMBSTONES_MAX: usize = 200_000;
 const RUN: RunLimit = RunLimit { messages: 4_096, bytes: 1 << 20 };
 
 /// The topic that a tombstone names; none if the record is damaged.
-fn deleted_topic<'r>(tombstone: &RecordView<'r>) -> Option<&'r str> {
+pub(super) fn deleted_topic<'r>(tombstone: &RecordView<'r>) -> Option<&'r str> {
     str::from_utf8(tombstone.body).ok().filter(|_| !corruption::is_lost(tombstone))
 }
 

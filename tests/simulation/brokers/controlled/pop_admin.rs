@@ -111,3 +111,9 @@ fn a_deleted_topics_messages_do_not_come_back_at_a_former_slave() {
 fn old_offsets_do_not_come_back_from_a_former_slaves_file() {
     assert_eq!([100_216, 100_061].map(|seed| run(seed).err()), [None, None]);
 }
+
+/// A slave becomes master before it has dispatched a tombstone and the last messages of that topic.
+#[test]
+fn a_topic_created_again_after_a_failover_counts_from_zero() {
+    assert_eq!([100_068, 100_078].map(|seed| run(seed).err()), [None, None]);
+}
