@@ -27,8 +27,8 @@ const KNOWN_FROM: [(Bug, u64); 7] = [
 /// Seeds that once failed, each for a mistake that is mended: 196 and 1231, queues that were deleted, made anew in memory and trusted after the next crash;
 /// 648, a delayed message that only the leader lacked; 1628, a bit that had turned in what an earlier life wrote; 2915, a member that had lost its queues
 /// and counted one of which all had expired from 0; 1867 and 4950, a damaged number behind what the member knew to be committed; 817, a damaged change of a topic
-/// that was carried out; 3518, a queue's file whose folder no life had synced.
-const ONCE_FAILED: [u64; 9] = [196, 648, 817, 1_231, 1_628, 1_867, 2_915, 3_518, 4_950];
+/// that was carried out; 3518, a queue's file whose folder no life had synced; 100050, a corrupted change of a topic in the agreed log.
+const ONCE_FAILED: [u64; 10] = [196, 648, 817, 1_231, 1_628, 1_867, 2_915, 3_518, 4_950, 100_050];
 
 pub(super) fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()

@@ -60,6 +60,10 @@ impl Timers {
     }
 
     pub fn committed(&mut self, log: &[u8]) -> Result<(), String> {
+        // Worlds without timers may have a corrupted record in their agreed log, which cannot be judged here.
+        if self.sent == 0 {
+            return Ok(());
+        }
         let segment = usize::try_from(SEGMENT).unwrap();
         loop {
             let file_end = (self.looked / segment + 1) * segment;
