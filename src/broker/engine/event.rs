@@ -183,6 +183,8 @@ pub struct DelayedUnit {
     pub record: Option<Bytes>,
     /// It has not expired, and is not there: another copy of the log may have it.
     pub is_damaged: bool,
+    /// Whether a timer on disk replaces it already; none if retention did not want its file when it was read.
+    pub is_copied: Option<bool>,
 }
 
 impl Event {

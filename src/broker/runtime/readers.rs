@@ -24,6 +24,7 @@ use crate::broker::engine::scan::Scan;
 use crate::broker::error::Error;
 use crate::broker::pull::handler;
 use crate::broker::pull::long_poll::Pull;
+use crate::broker::scheduled::delay::copies::copied_from;
 use crate::broker::scheduled::delay::levels::queue_of;
 use crate::protocol::headers::offset::Boundary;
 use crate::protocol::ids::PhysicalOffset;
@@ -338,7 +339,7 @@ pub fn delayed_units(
     let queue = queue_of(level);
     let range = view.queue_range(topic_name::SCHEDULE, queue);
     let first = from.max(range.min);
-    let mut units = Vec::new();
+    let (mut units, mut copied, expiring) = (Vec::new(), None, view.expiring());
     for number in 0..DELAYED_UNITS_MAX.min(range.max - first) {
         let offset = first + number;
         let unit = view.queue_unit(topic_name::SCHEDULE, queue, offset, patience)?;
@@ -349,7 +350,12 @@ pub fn delayed_units(
         };
         let is_damaged = record.is_none() && !has_expired();
         let due = Millis(unit.map_or(0, |unit| unit.tags_code));
-        units.push(DelayedUnit { offset, due, record, is_damaged });
+        let position = unit.map(|unit| unit.physical).filter(|position| expiring.is_some_and(|end| *position < end));
+        if let (Some(position), None) = (position, &copied) {
+            copied = Some(copied_from(view, level, position, patience)?);
+        }
+        let is_copied = position.zip(copied.as_ref()).map(|(position, copied)| copied.contains(&position));
+        units.push(DelayedUnit { offset, due, record, is_damaged, is_copied });
     }
     Ok(units)
 }

@@ -13,6 +13,7 @@ use super::unit::Unit;
 use super::wheel::Wheel;
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::record::{BodyCrc, RecordView};
+use crate::protocol::topic_name::WHEEL_TIMER;
 use crate::store::Patience;
 use crate::store::commit_log::iter::walk;
 use crate::store::error::{Error, ReadError};
@@ -45,7 +46,8 @@ impl Wheel {
                 Err(ReadError::Failed(error)) => return Err(error),
                 read => read.ok().flatten().unwrap_or_default(),
             };
-            let record = RecordView::parse(&record, BodyCrc::Trust).ok();
+            // The copy of a delayed message names its original in the same field.
+            let record = RecordView::parse(&record, BodyCrc::Trust).ok().filter(|record| record.topic == WHEEL_TIMER);
             // Those of a tick are taken in their order.
             if let Some(unit) = record.and_then(|record| Unit::of(&record, self.options.precision_millis)) {
                 self.done.raise(unit.tick..unit.tick.next(), unit.offset + 1);

@@ -208,6 +208,12 @@ fn pending_work_survives_a_nearly_full_disk() {
     number("SIM_SEED").map_or(from..from + number("SIM_SEEDS").unwrap_or(4), |seed| seed..seed + 1).for_each(run);
 }
 
+/// The broker crashes several times between copying delayed messages forward and saving their offsets.
+#[test]
+fn crashes_do_not_multiply_the_copies_of_delayed_messages() {
+    [100_053, 100_247].into_iter().for_each(run);
+}
+
 fn readable(broker: &Broker, topic: &str) -> usize {
     let all = RunLimit { messages: usize::MAX, bytes: usize::MAX };
     let run = broker.view().read_run(topic, QueueId(0), QueueOffset(0), all, Patience::MayBlock).unwrap();

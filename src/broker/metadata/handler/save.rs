@@ -22,7 +22,9 @@ impl Core {
             let content = self.consumption.offsets.persisting();
             actions.push(Action::Persist { file, content });
         }
-        let every = millis(self.turn.config.delay_offset_flush_interval);
+        // After a crash only the newest copies of delayed messages are recognised (`scheduled/delay/copies.rs`).
+        let is_copying = self.turn.view.expiring().is_some();
+        let every = if is_copying { 0 } else { millis(self.turn.config.delay_offset_flush_interval) };
         let due = self.schedule.delays.is_dirty() && is_due(now, self.answers.files.delays_saved, every);
         if self.answers.files.start(ConfigFile::DelayOffsets, due) {
             self.answers.files.delays_saved = now;

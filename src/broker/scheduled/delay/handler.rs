@@ -9,7 +9,7 @@ use crate::protocol::properties::{self, key};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name;
 use crate::quorum::Member;
-use crate::store::{Append, Appended, NewMessage};
+use crate::store::{Append, Appended, NewMessage, timers};
 
 use super::levels::Due;
 use crate::broker::engine::action::{Action, AfterAppend, AfterEscape};
@@ -55,10 +55,19 @@ impl Core {
         let mut delivering = Vec::new();
         let mut wait = None;
         for unit in units {
+            if unit.is_copied == Some(true) && self.turn.config.timers.enabled && !self.turn.is_slave() {
+                next = unit.offset + 1;
+                continue;
+            }
             let due = self.schedule.delays.due(self.turn.time, level, unit.offset, unit.due);
             let timer = unit.record.as_ref().and_then(|record| as_timer(&self.catalogue, &self.turn, record, due));
             if let (Due::At(due), None | Some(Err(Undelivered::NotYet | Undelivered::Unreadable))) = (due, &timer) {
                 wait = Some(due);
+                break;
+            }
+            // Retention has asked for its file since the read. The next read looks for an earlier copy.
+            if matches!(timer, Some(Ok(_))) && unit.is_copied.is_none() {
+                wait = Some(self.turn.time);
                 break;
             }
             if !self.leadership.begins_deliveries(&self.turn) {
@@ -127,10 +136,12 @@ fn as_timer(catalogue: &Catalogue, turn: &Turn, record: &Bytes, due: Due) -> Opt
         Due::Now => now.wall,
         Due::At(due) => due.wall.min(now.wall.plus(due.steady.since(now.steady))),
     };
-    RecordView::parse(record, BodyCrc::Trust).ok().filter(|record| record.physical_offset < expiring)?;
+    let original = RecordView::parse(record, BodyCrc::Trust).ok().filter(|record| record.physical_offset < expiring)?;
     let mut timer = due_message(catalogue, turn, record);
     if let Ok(message) = &mut timer {
         enqueue::wait_until(turn, message, time);
+        // `copies.rs` recognises the copy by this field.
+        message.prepared_transaction_offset = timers::origin(original.physical_offset);
         if message.properties.len() > properties::LENGTH_MAX {
             return None;
         }

@@ -1,0 +1,58 @@
+//! Finds delayed messages that were already copied forward as timers.
+//!
+//! Delay offsets are saved after the copies, so a restart or a failover reads the last originals again. Copying them
+//! twice would use up the headroom of a full disk, and nothing would free it before the duplicates are delivered.
+
+use std::collections::BTreeSet;
+
+use crate::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
+use crate::protocol::properties::key;
+use crate::protocol::record::{BodyCrc, RecordView};
+use crate::protocol::topic_name::WHEEL_TIMER;
+use crate::store::{Patience, ReadError, View, timers};
+
+/// One search reads at most this many of the newest timers. A message whose copy is older is copied again.
+const TIMERS_MAX: usize = 4_096;
+/// One search ends after this many bytes.
+const BYTES_MAX: usize = 64 << 20;
+
+/// Log positions that have a copy on disk, searched for the messages of a delay level from position `first` on.
+///
+/// # Errors
+/// [`ReadError`].
+pub fn copied_from(
+    view: &View,
+    level: usize,
+    first: PhysicalOffset,
+    patience: Patience,
+) -> Result<BTreeSet<PhysicalOffset>, ReadError> {
+    let (range, flushed) = (view.queue_range(WHEEL_TIMER, QueueId(0)), view.flushed());
+    let (mut originals, mut bytes_read) = (BTreeSet::new(), 0);
+    for offset in (range.min.0..range.max.0).rev().take(TIMERS_MAX) {
+        let Some(unit) = view.queue_unit(WHEEL_TIMER, QueueId(0), QueueOffset(offset), patience)? else { continue };
+        if unit.physical < first || bytes_read > BYTES_MAX {
+            break;
+        }
+        let Some(bytes) = view.record_at(unit.physical, patience)? else { continue };
+        bytes_read += bytes.len();
+        let Ok(timer) = RecordView::parse(&bytes, BodyCrc::Trust) else { continue };
+        let original = timers::origin(timer.prepared_transaction_offset);
+        let timer_level = timer.property(key::DELAY_TIME_LEVEL).and_then(|text| text.parse::<usize>().ok());
+        if original.0 < 0 || timer_level != Some(level) {
+            continue;
+        }
+        // A level is copied in order, so older timers replace earlier messages. Copies of timers are not in that order.
+        if original < first && !is_timer(view, original, patience)? {
+            break;
+        }
+        if unit.physical + i64::from(unit.size) <= flushed {
+            originals.insert(original);
+        }
+    }
+    Ok(originals)
+}
+
+fn is_timer(view: &View, position: PhysicalOffset, patience: Patience) -> Result<bool, ReadError> {
+    let bytes = view.record_at(position, patience)?.unwrap_or_default();
+    Ok(RecordView::parse(&bytes, BodyCrc::Trust).is_ok_and(|record| record.topic == WHEEL_TIMER))
+}
