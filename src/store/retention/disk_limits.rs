@@ -19,6 +19,10 @@ const SURVEYS_PER_DISK: u64 = 200;
 /// The headroom holds at least this many log files. The copies of one file come with records that retire the originals.
 const HEADROOM_FILES: u64 = 2;
 
+/// Pending work that must proceed leaves this share of one log file, in percent, for the copies of the next file. It is
+/// less than the headroom, because a disk that has only the headroom left could otherwise never drain.
+const LAST_ROOM_PERCENT: u64 = 150;
+
 /// A follower may use all but this fraction of the headroom, since it must also take its leader's copies.
 const FOLLOWER_HEADROOM_DIVISOR: u64 = 4;
 
@@ -109,7 +113,7 @@ impl LogDisk {
             PendingWork::Waits => PhysicalOffset(0),
             PendingWork::Proceeds => leaving(self.headroom()),
             PendingWork::MustProceed => {
-                leaving(self.headroom().min(self.space.available / 2).max(HEADROOM_FILES * self.file_bytes))
+                leaving(self.headroom().min(self.space.available / 2).max(self.file_bytes * LAST_ROOM_PERCENT / 100))
             }
         };
         let survey_at = after((self.space.total / SURVEYS_PER_DISK).max(1));
@@ -177,7 +181,14 @@ mod tests {
         assert_eq!(room(disk(8_000, 100, true), PendingWork::Proceeds), (0, 3_000));
         assert_eq!(room(disk(4_000, 100, true), PendingWork::Proceeds), (0, 0));
         assert_eq!(room(disk(4_000, 100, true), PendingWork::MustProceed), (0, 2_000));
-        assert_eq!(room(disk(4_000, 1_500, true), PendingWork::MustProceed), (0, 1_000));
+        assert_eq!(room(disk(4_000, 1_500, true), PendingWork::MustProceed), (0, 1_750));
+    }
+
+    #[test]
+    fn the_smallest_supported_disk_can_drain() {
+        let smallest = disk(10_000, 5_000, true);
+        assert!(!smallest.is_too_small() && smallest.is_exhausted());
+        assert_eq!(room(smallest, PendingWork::MustProceed).1, 2_500);
     }
 
     #[test]

@@ -214,6 +214,12 @@ fn crashes_do_not_multiply_the_copies_of_delayed_messages() {
     [100_053, 100_247].into_iter().for_each(run);
 }
 
+/// Queues and the timer log grow during a pass over all files, until about two files are free.
+#[test]
+fn a_disk_with_only_its_headroom_left_drains() {
+    [100_133, 100_328, 100_340, 100_341].into_iter().for_each(run);
+}
+
 fn readable(broker: &Broker, topic: &str) -> usize {
     let all = RunLimit { messages: usize::MAX, bytes: usize::MAX };
     let run = broker.view().read_run(topic, QueueId(0), QueueOffset(0), all, Patience::MayBlock).unwrap();
