@@ -6,7 +6,7 @@
 //!
 //! `SIM_SEEDS=n cargo test --test simulation pop_admin_seeds` runs so many seeds of each world, `SIM_SEED=n` one.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
@@ -310,6 +310,7 @@ impl Client {
 
     fn popped(&mut self, pair: usize, answer: &Command) -> Result<(), String> {
         let receipts = Receipts::read(&PopResponse::decode(&answer.ext).unwrap(), "b").unwrap();
+        let mut in_response = BTreeSet::new();
         for record in records(&answer.body.to_bytes(), BodyCrc::Check).map(Result::unwrap) {
             let own = record.property("POP_CK").map(|text| Handle::parse(text).unwrap());
             let handle = own.or(receipts.handle(record.topic, record.queue_id, record.queue_offset)).unwrap();
@@ -321,7 +322,10 @@ impl Client {
             if matches!(message.state, State::Skipped | State::Deleted) {
                 return Err(format!("message {number} comes although it is {:?}: {handle}", message.state));
             }
-            self.in_hand.retain(|delivery| delivery.number != number);
+            // After a rewind, a batch may hold two retries of one message. An ordered queue waits for the acks of both.
+            if in_response.insert(number) || !self.is_ordered[pair] {
+                self.in_hand.retain(|delivery| delivery.number != number);
+            }
             self.in_hand.push(Delivery { number, handle: handle.to_string() });
         }
         Ok(())
@@ -376,6 +380,11 @@ fn run(seed: u64, mistake: Option<Mistake>) -> Result<Client, String> {
 #[test]
 fn pop_admin_seeds_of_one_master() {
     run_seeds(6, |seed| run(seed, None));
+}
+
+#[test]
+fn an_ordered_batch_with_two_retries_of_one_message_is_consumed() {
+    assert_eq!([100_256, 100_666, 100_768, 101_490, 101_681].map(|seed| run(seed, None).err()), [const { None }; 5]);
 }
 
 #[test]
