@@ -3,7 +3,7 @@
 //! ```text
 //! for each round, for each deployment (alternating):
 //!     NameServer (not measured) -> three brokers, a leader or a master among them: idle -> fixed rate -> 16 sync producers -> saturated
-//! medians over the rounds -> docs/dledger.md, docs/bench/dledger.json, docs/bench/dledger.svg
+//! medians over the rounds -> docs/benchmarks/dledger.md, docs/benchmarks/bench/dledger.json, docs/benchmarks/bench/dledger.svg
 //! ```
 //!
 //!     cargo bench --bench dledger                 ours and Java 5.5.0's (needs java and mvn), three rounds, about 8 minutes

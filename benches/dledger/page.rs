@@ -1,4 +1,4 @@
-//! docs/dledger.md, its picture and the raw figures.
+//! docs/benchmarks/dledger.md, its picture and the raw figures.
 
 use std::fmt::Write as _;
 use std::path::Path;

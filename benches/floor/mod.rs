@@ -8,7 +8,7 @@
 //! It stores as many bytes as a broker would, the body and zeros for the rest, and answers as a broker does; it has no queues, no
 //! index, no checks. Whatever a client asks besides is answered with success and the same constant route, so it is
 //! its own NameServer. One thread: with several, each finds fewer frames ready, and every wake-up, write and sync serves fewer
-//! messages (docs/performance-notes.md has the figures). Group commit needs no more either: what comes during a sync
+//! messages (docs/benchmarks/performance-notes.md has the figures). Group commit needs no more either: what comes during a sync
 //! waits in the sockets and is the next round.
 
 mod peer;

@@ -13,7 +13,7 @@ pub fn publish(folder: &Path, name: &str, content: &str) {
     eprintln!("wrote {}", path.display());
 }
 
-/// docs/performance.md ends with this section, which `--bench proxy` writes.
+/// docs/benchmarks/performance.md ends with this section, which `--bench proxy` writes.
 pub const PROXY_SECTION: &str = "\n## Through the Proxy\n";
 
 /// That page before the section, and from it on.

@@ -48,7 +48,7 @@ pub struct Settings {
     /// The load generator to use instead of this build's
     #[arg(long, value_name = "FILE")]
     generator: Option<PathBuf>,
-    /// Where the page and bench/ go: docs/, of --quick a folder in target/
+    /// Where the page and bench/ go: docs/benchmarks/, of --quick a folder in target/
     #[arg(long, value_name = "FOLDER")]
     out: Option<PathBuf>,
     /// Set by cargo bench
@@ -67,7 +67,7 @@ impl Settings {
 
     /// The folder of what the bench of this name writes.
     pub fn out(&self, bench: &str) -> PathBuf {
-        let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs");
+        let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/benchmarks");
         let default = if self.quick { Path::new(env!("CARGO_TARGET_TMPDIR")).join(bench) } else { docs };
         self.out.clone().unwrap_or(default)
     }

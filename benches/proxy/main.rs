@@ -3,7 +3,7 @@
 //! ```text
 //! both servers start and are warmed; for each round, for each server: send -> send at a fixed rate -> receive and ack -> send by remoting
 //! a new server of ours for plaintext and for TLS: memory before and with idle clients
-//! medians over the rounds -> docs/bench/proxy.md, docs/bench/proxy.json, the last section of docs/performance.md
+//! medians over the rounds -> docs/benchmarks/bench/proxy.md, docs/benchmarks/bench/proxy.json, the last section of docs/benchmarks/performance.md
 //! ```
 //!
 //!     cargo bench --bench proxy                  needs java and mvn; about 10 minutes
@@ -144,7 +144,7 @@ fn main() {
     let folder = match arguments.quick || samples.is_empty() {
         true => Path::new(env!("CARGO_TARGET_TMPDIR")).join("proxy"),
         false => {
-            let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs");
+            let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/benchmarks");
             publish(&docs, "performance.md", &(performance_page(&docs).0 + &summary(&table(&samples))));
             docs.join("bench")
         }

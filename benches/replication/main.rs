@@ -4,7 +4,7 @@
 //! for each round, for each deployment (alternating):
 //!     NameServer (not measured) -> SYNC_MASTER + SLAVE, inSyncReplicas=2: idle -> fixed rate -> 16 sync producers -> saturated
 //!                               -> ASYNC_MASTER + SLAVE: the same fixed rate
-//! medians over the rounds -> docs/replication.md, docs/bench/replication.json, docs/bench/replication.svg
+//! medians over the rounds -> docs/benchmarks/replication.md, docs/benchmarks/bench/replication.json, docs/benchmarks/bench/replication.svg
 //! ```
 //!
 //!     cargo bench --bench replication                 ours and Java 5.5.0's (needs java and mvn), three rounds, about 15 minutes

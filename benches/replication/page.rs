@@ -1,4 +1,4 @@
-//! docs/replication.md, its picture and the raw figures.
+//! docs/benchmarks/replication.md, its picture and the raw figures.
 
 use std::fmt::Write as _;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Ours, Java 5.5.0's container and the floor under the same load: every figure of docs/performance.md.
+//! Ours, Java 5.5.0's container and the floor under the same load: every figure of docs/benchmarks/performance.md.
 //!
 //! ```text
 //! rows: what is measured        each by alternating the servers, the others stopped (SIGSTOP), a few rounds
@@ -49,7 +49,7 @@ use harness::process::java_class_path;
 use results::{Figures, Results, Run};
 use rows::{Hog, Work};
 
-/// Measures ours, Java's container and the floor; writes docs/performance.md
+/// Measures ours, Java's container and the floor; writes docs/benchmarks/performance.md
 #[derive(Parser, Clone, Debug)]
 pub struct Arguments {
     #[command(subcommand)]
@@ -87,7 +87,7 @@ pub struct Arguments {
     /// The load generator to use instead of this build's
     #[arg(long, value_name = "FILE")]
     generator: Option<PathBuf>,
-    /// Where performance.md and bench/ go: docs/, of --quick target/report/
+    /// Where performance.md and bench/ go: docs/benchmarks/, of --quick target/report/
     #[arg(long, value_name = "FOLDER")]
     out: Option<PathBuf>,
     /// Set by cargo bench
@@ -103,8 +103,11 @@ enum Other {
 impl Arguments {
     fn out(&self) -> PathBuf {
         let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-        let default =
-            if self.quick { Path::new(env!("CARGO_TARGET_TMPDIR")).join("report") } else { root.join("docs") };
+        let default = if self.quick {
+            Path::new(env!("CARGO_TARGET_TMPDIR")).join("report")
+        } else {
+            root.join("docs/benchmarks")
+        };
         self.out.clone().unwrap_or(default)
     }
 

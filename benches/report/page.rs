@@ -1,4 +1,4 @@
-//! docs/performance.md and its pictures, from the figures.
+//! docs/benchmarks/performance.md and its pictures, from the figures.
 
 use std::fmt::Write as _;
 use std::path::Path;

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use serde::Deserialize;
 
-/// docs/bench/scale.json, the part that is read.
+/// docs/benchmarks/bench/scale.json, the part that is read.
 #[derive(Debug, Deserialize)]
 struct Report {
     quick: bool,

@@ -7,10 +7,10 @@
 //! brokers      --brokers in one process, idle
 //! scrapes      pages of metrics: sends beside them, and a page of 100 brokers with 600 topics each
 //!      v
-//! figures by name, one list for each round -> medians -> table, docs/bench/scale.json, docs/bench/scale.svg
+//! figures by name, one list for each round -> medians -> table, docs/benchmarks/bench/scale.json, docs/benchmarks/bench/scale.svg
 //! ```
 //!
-//!     cargo bench --bench scale                    about ten minutes; docs/scale.md says what the figures mean
+//!     cargo bench --bench scale                    about ten minutes; docs/benchmarks/scale.md says what the figures mean
 //!     cargo bench --bench scale -- --quick         one short round
 //!     cargo bench --bench scale -- --parts topics  only some of them
 //!
@@ -86,7 +86,7 @@ pub struct Arguments {
     #[arg(long, value_name = "FILE")]
     generator: Option<PathBuf>,
     /// Where scale.json and scale.svg go
-    #[arg(long, default_value = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/bench"))]
+    #[arg(long, default_value = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/benchmarks/bench"))]
     out: PathBuf,
     /// Set by cargo bench
     #[arg(long, hide = true)]

@@ -1,4 +1,4 @@
-//! docs/configuration.md and docs/ignored-keys.md, written from the table of keys.
+//! docs/reference/configuration.md and docs/reference/ignored-keys.md, written from the table of keys.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -66,7 +66,7 @@ const KNOWN_TO_JAVA: &str = "
 The other names of Java 5.5.0.
 ";
 
-/// docs/configuration.md.
+/// docs/reference/configuration.md.
 #[must_use]
 pub fn document() -> String {
     let keys = Section::ALL.into_iter().flat_map(Section::keys);
@@ -93,7 +93,7 @@ pub fn document() -> String {
     out
 }
 
-/// docs/ignored-keys.md.
+/// docs/reference/ignored-keys.md.
 #[must_use]
 pub fn ignored_keys() -> String {
     let mut out = IGNORED.to_owned() + IDLE;

@@ -10,7 +10,7 @@
 //!          mqadmin updateBrokerConfig --update
 //! ```
 //!
-//! Invariants: every key stands once, in `keys/`, and the defaults, `check`, `container.toml` and docs/configuration.md
+//! Invariants: every key stands once, in `keys/`, and the defaults, `check`, `container.toml` and docs/reference/configuration.md
 //! follow that table; every problem is reported, with file and line, not only the first; nothing here changes after
 //! it was built. Pure: files, environment and addresses come in through [`Outside`].
 //! Must not know: who uses an option.

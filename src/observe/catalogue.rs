@@ -1,4 +1,4 @@
-//! Every series this program exports, once. docs/metrics.md is made of it, and a sample of another series cannot be written.
+//! Every series this program exports, once. docs/reference/metrics.md is made of it, and a sample of another series cannot be written.
 //!
 //! Names, kinds, units and labels of the first part are those a Java 5.5.0 broker really exports, after its
 //! Prometheus exporter has put units and `_total` behind them; rocketmq.apache.org lists them without. The second part,
@@ -340,13 +340,13 @@ families! {
 /// What stands before the table.
 const INTRODUCTION: &str = r#"# Metrics
 
-One `/metrics` for the whole process. [`examples/prometheus`](../examples/prometheus) has a configuration for Prometheus and rules for alerts; a test
+One `/metrics` for the whole process. [`examples/prometheus`](../../examples/prometheus) has a configuration for Prometheus and rules for alerts; a test
 causes each trouble and sees its rule hold until it is over.
 
 ## What people ask
 
 Three containers were watched: b found its port taken, a lost its slave, the consumers of billing stood still, and each query has one series of its answer beside it.
-[testing.md](testing.md#a-prometheus-that-watches) says how to see them all. Growth is estimated from the scrapes, so one message may be 1.004.
+[testing.md](../development/testing.md#a-prometheus-that-watches) says how to see them all. Growth is estimated from the scrapes, so one message may be 1.004.
 
 | Question | Query | Answer |
 |---|---|---|
@@ -398,14 +398,14 @@ The page of those 100 brokers has 129 MiB, and 3.2 MiB when it is packed, as Pro
 
 ## All series
 
-This page is made from `src/observe/catalogue.rs` by `cargo run -- check --metrics > docs/metrics.md`; a test keeps them equal.
+This page is made from `src/observe/catalogue.rs` by `cargo run -- check --metrics > docs/reference/metrics.md`; a test keeps them equal.
 `rocketmq_...` are the names a Java 5.5.0 broker exports; `mqcontainer_...` are our own.
 
 | Name | Kind | Of | Labels | Meaning |
 |---|---|---|---|---|
 "#;
 
-/// docs/metrics.md.
+/// docs/reference/metrics.md.
 #[must_use]
 pub fn document() -> String {
     let mut page = INTRODUCTION.to_owned();
@@ -430,8 +430,8 @@ mod tests {
 
     #[test]
     fn the_documentation_is_the_catalogue() {
-        let page = include_str!("../../docs/metrics.md");
-        assert!(page == document(), "run: cargo run -- check --metrics > docs/metrics.md");
+        let page = include_str!("../../docs/reference/metrics.md");
+        assert!(page == document(), "run: cargo run -- check --metrics > docs/reference/metrics.md");
     }
 
     #[test]

@@ -11,7 +11,7 @@
 //! counters, which each scrape copies into new recorders. So the series of a removed broker or topic are gone from the next
 //! response, and the counters of a restarted broker begin at zero, as Prometheus expects.
 //!
-//! Invariants: a series that is not in the catalogue cannot be written; docs/metrics.md is the catalogue; a page is bounded;
+//! Invariants: a series that is not in the catalogue cannot be written; docs/reference/metrics.md is the catalogue; a page is bounded;
 //! no recorder is global.
 //! Must not know: who keeps the numbers.
 

@@ -21,7 +21,7 @@ struct Page {
 
 fn pages() -> Vec<Page> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let docs = fs::read_dir(root.join("docs")).unwrap().map(|entry| entry.unwrap().path());
+    let docs = files().into_iter().filter(|file| file.starts_with("docs/")).map(|file| root.join(file));
     let paths = docs.filter(|path| path.extension().is_some_and(|end| end == "md"));
     let all = paths.chain(["README.md", "ARCHITECTURE.md"].map(|name| root.join(name)));
     all.map(|path| Page { text: fs::read_to_string(&path).unwrap(), path }).collect()

@@ -1,4 +1,4 @@
-//! The one table of keys. Defaults, `mqcontainer check`, `container.toml` and docs/configuration.md follow it.
+//! The one table of keys. Defaults, `mqcontainer check`, `container.toml` and docs/reference/configuration.md follow it.
 
 mod broker;
 mod container;

@@ -1,4 +1,4 @@
-//! The table of keys, `container.toml` and docs/configuration.md say the same.
+//! The table of keys, `container.toml` and docs/reference/configuration.md say the same.
 
 use std::collections::BTreeSet;
 
@@ -15,9 +15,17 @@ fn the_pages_are_written_from_the_table() {
         assert_eq!(differs, None, "run: cargo run -- check {command}");
         assert_eq!(page.len(), fresh.len(), "run: cargo run -- check {command}");
     };
-    check(include_str!("../../../docs/configuration.md"), &document(), "--keys > docs/configuration.md");
+    check(
+        include_str!("../../../docs/reference/configuration.md"),
+        &document(),
+        "--keys > docs/reference/configuration.md",
+    );
     assert!(document().contains("stand in tables below: `grpc`, `limits`, `log`, `raft`, `tls`, `topics`."));
-    check(include_str!("../../../docs/ignored-keys.md"), &ignored_keys(), "--ignored-keys > docs/ignored-keys.md");
+    check(
+        include_str!("../../../docs/reference/ignored-keys.md"),
+        &ignored_keys(),
+        "--ignored-keys > docs/reference/ignored-keys.md",
+    );
 }
 
 #[test]

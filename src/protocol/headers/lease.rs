@@ -1,4 +1,4 @@
-//! What our brokers and Controllers say to each other in further fields of Java's requests; Java passes them over. docs/controller.md has the rules.
+//! What our brokers and Controllers say to each other in further fields of Java's requests; Java passes them over. docs/deployment/controller-mode.md has the rules.
 
 use super::header;
 use crate::protocol::ids::BrokerId;

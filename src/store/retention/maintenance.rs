@@ -469,7 +469,7 @@ impl Store {
         disk: &LogDisk,
         decision: &mut policy::Decision,
     ) -> Option<PhysicalOffset> {
-        // Delay levels have to be shorter than retention (docs/disk-space.md), so only forced cleaning waits for them.
+        // Delay levels have to be shorter than retention (docs/operations/retention.md), so only forced cleaning waits for them.
         let delayed = survey.delayed.filter(|_| decision.is_forced);
         let from = [self.upkeep.needed_from, survey.half_message, delayed].into_iter().flatten().min();
         if from.is_some() && disk.is_too_small() && !std::mem::replace(&mut self.upkeep.has_warned_of_size, true) {

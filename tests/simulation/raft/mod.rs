@@ -12,7 +12,7 @@
 //! one direction, clocks run up to 4 % wrong, processes stop for a while, die, and lose power.
 //!
 //! `RAFT_SEED=n cargo test --test simulation raft::seeds -- --nocapture` repeats one seed and tells its story; `RAFT_SEEDS=n` (from `RAFT_FROM`) runs so
-//! many; `RAFT_BUG=Name` plants one mistake only. docs/testing.md has the invariants.
+//! many; `RAFT_BUG=Name` plants one mistake only. docs/development/testing.md has the invariants.
 
 mod bugs;
 mod coverage;

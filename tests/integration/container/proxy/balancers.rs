@@ -13,7 +13,7 @@ use super::client::*;
 use super::*;
 use crate::support::skip;
 
-const MANUAL: &str = include_str!("../../../../docs/load-balancers.md");
+const MANUAL: &str = include_str!("../../../../docs/deployment/load-balancers.md");
 
 /// A message is hidden for 4 s at a time, and a Proxy misses a client after 3 s without a call.
 const SHORT_TIMES: &str = "defaultInvisibleTimeMills = \"4s\"\nchannelExpiredTimeout = \"3s\"\n";
