@@ -338,72 +338,16 @@ families! {
 }
 
 /// What stands before the table.
-const INTRODUCTION: &str = r#"# Metrics
+const INTRODUCTION: &str = "# Metrics
 
-One `/metrics` for the whole process. [`examples/prometheus`](../../examples/prometheus) has a configuration for Prometheus and rules for alerts; a test
-causes each trouble and sees its rule hold until it is over.
-
-## What people ask
-
-Three containers were watched: b found its port taken, a lost its slave, the consumers of billing stood still, and each query has one series of its answer beside it.
-[testing.md](../development/testing.md#a-prometheus-that-watches) says how to see them all. Growth is estimated from the scrapes, so one message may be 1.004.
-
-| Question | Query | Answer |
-|---|---|---|
-| Which broker is in trouble? | `mqcontainer_broker_up == 0`; `/readyz` says why | `{node_id="b", broker_id="0"} 0` |
-| Does a broker name take messages? | `max by (node_id) (mqcontainer_broker_writable)` | `{node_id="b"} 0` |
-| How far is a group behind, over all brokers? | `sum by (consumer_group) (max by (cluster, node_id, consumer_group, topic) (rocketmq_consumer_lag_messages))` | `{consumer_group="billing"} 8696` |
-| How long has its oldest message waited? | `max by (consumer_group) (rocketmq_consumer_lag_latency_milliseconds) / 1000` | `{consumer_group="billing"} 15.97` |
-| How many messages come in a second? | `sum by (topic) (rate(rocketmq_messages_in_total[1m]))` | `{topic="orders"} 229` |
-| How many go? | `sum by (consumer_group) (rate(rocketmq_messages_out_total[1m]))` | `{consumer_group="shipping"} 216` |
-| How many milliseconds does a send take? | `histogram_quantile(0.99, sum by (le) (rate(rocketmq_rpc_latency_milliseconds_bucket{request_code=~"SEND_.*"}[1m])))` | `{} 16.5` |
-| Why are sends refused? | `sum by (node_id, reason) (increase(mqcontainer_sends_refused_total[5m]))` | `{node_id="a", reason="illegal"} 1.004` |
-| What died at consumers today? | `sum by (consumer_group, topic) (increase(rocketmq_send_to_dlq_messages_total[1d]))` | `{consumer_group="billing", topic="orders"} 1.005` |
-| Is a copy missing? | `mqcontainer_replicas_expected - mqcontainer_replicas_in_sync` | `{node_id="a", broker_id="0"} 1` |
-| Which one, and how much of the log does it lack? | `mqcontainer_replica_lag_bytes` | `{node_id="a", replica="1"} 3788262` |
-
-## How to read them
-
-- Series of brokers carry the labels `cluster`, `node_type`, `node_id` (brokerName) as in Java, and `broker_id` and `broker_role`, so that brokers of one
-  process never collide. Series of ports carry the same; for the container's own ports `node_type` is `container`, for the NameServer's `namesrv`.
-- **Lag** is told by the broker where a group consumes: a master or a leader, or while a master is away each of its slaves. So a sum takes the greatest of each
-  broker name first, as above, and counts each message once. The lag stays when the consumers are gone, until they are back or the group is deleted
-  (`mqadmin deleteSubGroup -r true`). Messages that a group is to try again are under its retry topic, with `is_retry="true"`. A group that broadcasts keeps
-  its offsets to itself and has no lag.
-- **Counters** begin at 0 with their topic, or with the group that subscribes to it, and go back only when their broker starts again. A topic that is created by its
-  first message begins with that, and one that is deleted and made again begins anew. Only the timer series of a re-created topic continue from their earlier values.
-- **How busy a broker is**: what changes its state is done by one task, on one core at a time. `rate(mqcontainer_stage_seconds_sum{stage="turn"}[1m])` is
-  the share of a core that it needs. Near 1 the broker takes no more, however many cores are idle: give some of its topics to another broker of the process.
-- 1,000 topics and 2,000 pairs of topic and group of a broker have series of their own: when there are more, those whose messages the log holds when the broker
-  starts, and then whoever comes first. What others have is counted under `topic="(others)"`, and the lag of a group in its other topics under
-  `consumer_group="NAME", topic="(others)"`: sums are complete. `mqcontainer_series_left_out` says how many there are.
-- A broker whose disk hangs is shown with the figures it gave last, and `mqcontainer_broker_up` 0. It holds up no other broker's.
-- The response is compressed with gzip, and has the OpenMetrics format, if the client asks for that. The order of its series is not fixed.
-- `promtool check metrics` objects only to names that Java's brokers and Controllers export too, such as those in milliseconds.
-
-## What a scrape costs
-
-Series are recorded through the `metrics` crate and rendered by `metrics-exporter-prometheus`. A broker only counts in plain integers. A scrape copies them into
-short-lived recorders, a slice of one family at a time, and streams the text, so its memory does not grow with the size of the response.
-
-`cargo bench --bench scale -- --parts scrapes --rounds 3 --seconds 1 --warmup 0.3`, medians, on 2 cores of an AMD EPYC:
-
-| | without a page | while pages are made |
-|---|---|---|
-| longest of 2,000 sends in a second to 2,000 topics | 1.1 ms | 1.3 ms |
-| CPU of one of them | 84.7 us | 99.8 us |
-| memory of 100 brokers with 600 topics each | 209 MiB | 217 MiB |
-
-The page of those 100 brokers has 129 MiB, and 3.2 MiB when it is packed, as Prometheus asks for it. The compressed response takes 3.5 s.
-
-## All series
+[Monitoring](../operations/monitoring.md) explains how to query and interpret these series.
 
 This page is made from `src/observe/catalogue.rs` by `cargo run -- check --metrics > docs/reference/metrics.md`; a test keeps them equal.
 `rocketmq_...` are the names a Java 5.5.0 broker exports; `mqcontainer_...` are our own.
 
 | Name | Kind | Of | Labels | Meaning |
 |---|---|---|---|---|
-"#;
+";
 
 /// docs/reference/metrics.md.
 #[must_use]

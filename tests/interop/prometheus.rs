@@ -1,5 +1,5 @@
 //! A real Prometheus, with the configuration and the rules of `examples/prometheus`, watches three containers under load while brokers are killed, taken
-//! away, added and started again. Nothing it scrapes is dropped, no counter goes back without a restart, and the queries of docs/reference/metrics.md
+//! away, added and started again. Nothing it scrapes is dropped, no counter goes back without a restart, and the queries of docs/operations/monitoring.md
 //! have answers.
 //!
 //! ```text
@@ -122,10 +122,10 @@ impl Prometheus {
         .await;
     }
 
-    /// Each query of docs/reference/metrics.md has the series that stand beside it, 0 where they say 0.
+    /// Each query of docs/operations/monitoring.md has the series that stand beside it, 0 where they say 0.
     async fn answers_as_the_page_says(&self) -> Outcome<()> {
-        let page = include_str!("../../docs/reference/metrics.md");
-        let (_, table) = page.split_once("## What people ask").ok_or("no such part")?;
+        let page = include_str!("../../docs/operations/monitoring.md");
+        let (_, table) = page.split_once("## Common queries").ok_or("no such part")?;
         let (table, _) = table.split_once("\n## ").ok_or("no end")?;
         let rows = table.lines().filter_map(|line| line.strip_prefix("| ")?.strip_suffix(" |")?.split_once(" | "));
         let mut asked = 0;

@@ -45,4 +45,4 @@ Examples:
   One member, its data files on another disk (storePathDLedgerCommitLog):
     mqcontainer import --from /home/mq/store,data=/disk2/dledger --to /data/broker-a
 
-docs/migration/from-java.md leads through the whole move.";
+docs/migration/from-dledger.md leads through the whole move.";

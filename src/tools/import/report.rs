@@ -112,7 +112,7 @@ pub(super) fn summary(outcome: &Outcome<'_>) -> String {
         ", with the brokerName, brokerClusterName and ports it had:\n\n"
     });
     text.push_str(outcome.lines);
-    text.push_str("\nAs members of a DLedger group instead: docs/migration/from-java.md\n");
+    text.push_str("\nAs members of a DLedger group instead: docs/migration/from-dledger.md\n");
     text
 }
 
@@ -238,7 +238,7 @@ mod tests {
             \n\
             [[broker]]\n\
             \n\
-            As members of a DLedger group instead: docs/migration/from-java.md\n";
+            As members of a DLedger group instead: docs/migration/from-dledger.md\n";
         assert_eq!(summary(&outcome), expected);
     }
 }

@@ -204,7 +204,7 @@ async fn a_group_in_three_containers_goes_on_when_the_container_of_its_leader_st
     Ok(())
 }
 
-/// What docs/operations/upgrades.md says of a whole group's backup.
+/// What docs/operations/backup.md says of a whole group's backup.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_that_lost_all_its_stores_goes_on_with_the_copy_of_one() -> Outcome<()> {
     let (folder, ports) = (tempfile::tempdir()?, [free_port(), free_port(), free_port()]);

@@ -1,4 +1,4 @@
-//! As much of PromQL as examples/prometheus/alerts.yml and docs/reference/metrics.md need, over scrapes and the time between them.
+//! As much of PromQL as examples/prometheus/alerts.yml and docs/operations/monitoring.md need, over scrapes and the time between them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -146,7 +146,7 @@ fn lag_that_two_slaves_tell_counts_once() {
     });
     let mut history = History::default();
     history.scraped(Some(told.concat()));
-    let page = include_str!("../../../docs/reference/metrics.md");
+    let page = include_str!("../../../docs/operations/monitoring.md");
     let (_, query) = page.split_once("How far is a group behind, over all brokers? | `").unwrap();
     let (query, _) = query.split_once('`').unwrap();
     assert_eq!(history.values(query), [(r#"consumer_group="g""#.to_owned(), 4_000.0)].into());

@@ -1,4 +1,4 @@
-//! The steps of docs/deployment/topologies.md that change who is in a DLedger group, with real containers: from three members to five and back, with a restart
+//! The steps of docs/deployment/dledger.md that change who is in a DLedger group, with real containers: from three members to five and back, with a restart
 //! of old files in between, and a machine that is replaced. An application sends and consumes all the time.
 
 use std::path::Path;

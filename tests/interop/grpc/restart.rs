@@ -43,7 +43,7 @@ type Play = fn(&Scene, &Progress);
 
 const SCENES: [(&str, &[Language], Play); 3] = [
     ("restart", &Language::ALL, nothing_is_lost),
-    // Checks come over the telemetry, which the other libraries open again after minutes or never (docs/deployment/proxy.md).
+    // Checks come over the telemetry, which the other libraries open again after minutes or never (docs/messaging/grpc-clients.md).
     ("restart-check", &[Language::Java, Language::Node], a_producer_is_asked),
     ("restart-lite", BUT_RUST, a_subscriber_goes_on),
 ];

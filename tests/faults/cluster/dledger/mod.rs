@@ -5,7 +5,7 @@
 //!        Host::TEST -------------------- Host(1) --------- Host(2) --------- Host(3)
 //!
 //! load -> fault, until messages are taken again -> undone -> the group is whole -> next fault ...
-//!   -> history --Verdict--> lost, doubled, disordered, invented        history --Pauses--> the table of docs/deployment/topologies.md
+//!   -> history --Verdict--> lost, doubled, disordered, invented        history --Pauses--> the table of docs/benchmarks/features.md
 //! ```
 //!
 //! `FAULTS=50` makes so many of each kind instead of one, `FAULTS_ONLY=leader-kill,loss` only those, `FAULTS_HISTORY=folder` keeps the histories
