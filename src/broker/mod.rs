@@ -60,7 +60,7 @@ pub mod transactions;
 pub use ha::acting_master::escape::Escaped;
 pub use ha::controller_mode::{ReplicaRole, ReplicaStatus};
 pub use ha::dledger::RaftStatus;
-pub use ha::dledger::handler::follower_id;
+pub use ha::member_group::follower_id;
 pub use ha::member_group::{Members, Presence};
 pub use ha::replication::catch_up::{Copying, Original};
 pub use ha::slave_sync::Fetched;

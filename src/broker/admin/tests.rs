@@ -1,8 +1,9 @@
 //! Administrators' requests: topics, groups, statistics, the broker, forwarding.
 
 use crate::broker::clients::handler::broker_to_client::progress_of;
-use crate::broker::engine::action::{Action, ConfigFile};
+use crate::broker::engine::action::Action;
 use crate::broker::metadata::creation_latency::{Creation, CreationTimes};
+use crate::broker::metadata::persistence::ConfigFile;
 use crate::broker::testing::{Bench, START, command, shown, topic_fields};
 use crate::protocol::body::progress::{ConsumeStats, OffsetWrapper};
 use crate::protocol::body::stats::KvTable;

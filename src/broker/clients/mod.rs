@@ -13,7 +13,7 @@ use lock_quorum::Votes;
 use locks::Locks;
 use registry::{Consumers, Producers};
 
-use super::engine::action::RequestId;
+use crate::broker::engine::request::RequestId;
 
 /// Producers, consumers and their locks.
 #[derive(Debug, Default)]

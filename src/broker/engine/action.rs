@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::config::{Broker, Change, Role, StoreOptions};
+use crate::config::{Broker, Change, Role};
 use crate::protocol::body::queue_ends::QueueEnds;
 use crate::protocol::command::Command;
-use crate::protocol::ids::{BrokerIdentity, Millis, PhysicalOffset, QueueId, QueueOffset};
+use crate::protocol::ids::{BrokerIdentity, PhysicalOffset, QueueOffset};
 use crate::protocol::raft::{MemberId, Message, Term};
 use crate::raft::HardState;
 use crate::remoting::{ConnectionId, Unbuilt};
@@ -27,9 +27,9 @@ use crate::broker::responses::waiters::Goal;
 use crate::broker::send::handler::fast_path::Accepted;
 use crate::broker::send::handler::reply::Reply;
 
-/// A request that still waits for its answer. The actor keeps the reply slot under this number.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct RequestId(pub u64);
+pub use super::request::RequestId;
+pub use crate::broker::metadata::persistence::ConfigFile;
+pub use crate::broker::offsets::reset_plan::OffsetSearch;
 
 /// One thing to be done by the actor.
 #[derive(Debug)]
@@ -450,72 +450,6 @@ pub enum AfterRecord {
     },
 }
 
-/// A search for the offsets of one time.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OffsetSearch {
-    /// Who waits.
-    pub to: RequestId,
-    /// The group whose offsets will be reset.
-    pub group: Arc<str>,
-    /// The topic.
-    pub topic: Arc<str>,
-    /// The queues.
-    pub queues: Vec<QueueId>,
-    /// The time; `None` means the end of each queue.
-    pub time: Option<Millis>,
-}
-
-/// The JSON files of a broker's `config` folder.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum ConfigFile {
-    /// `topics.json`.
-    Topics,
-    /// `subscriptionGroup.json`.
-    Groups,
-    /// `consumerOffset.json`.
-    ConsumerOffsets,
-    /// `delayOffset.json`.
-    DelayOffsets,
-    /// `lmqConsumerOffset.json`, with `enableLmq` in the place of `consumerOffset.json`.
-    LmqConsumerOffsets,
-    /// `messageRequestMode.json`, once an operator has set a mode.
-    RequestModes,
-    /// `consumerOrderInfo.json`, once somebody has popped.
-    OrderInfo,
-}
-
-impl ConfigFile {
-    /// Those of every broker, in the order they are loaded.
-    pub const ALL: [ConfigFile; 4] =
-        [ConfigFile::Topics, ConfigFile::Groups, ConfigFile::ConsumerOffsets, ConfigFile::DelayOffsets];
-
-    /// The name under `storePathRootDir/config` (Java: `BrokerPathConfigHelper`).
-    #[must_use]
-    pub fn file_name(self) -> &'static str {
-        match self {
-            ConfigFile::Topics => "topics.json",
-            ConfigFile::Groups => "subscriptionGroup.json",
-            ConfigFile::ConsumerOffsets => "consumerOffset.json",
-            ConfigFile::DelayOffsets => "delayOffset.json",
-            ConfigFile::LmqConsumerOffsets => "lmqConsumerOffset.json",
-            ConfigFile::RequestModes => "messageRequestMode.json",
-            ConfigFile::OrderInfo => "consumerOrderInfo.json",
-        }
-    }
-
-    /// Where a broker keeps the offsets of its consumers (Java: `BrokerController.initialize`).
-    #[must_use]
-    pub fn offsets(store: &StoreOptions) -> ConfigFile {
-        if store.lmq { ConfigFile::LmqConsumerOffsets } else { ConfigFile::ConsumerOffsets }
-    }
-
-    /// Whether it holds the offsets of consumers.
-    #[must_use]
-    pub fn holds_offsets(self) -> bool {
-        matches!(self, ConfigFile::ConsumerOffsets | ConfigFile::LmqConsumerOffsets)
-    }
-}
-
 /// What the rest of the container learns of a broker's topics and settings.
 #[derive(Clone, Debug)]
 pub struct Announcement {
@@ -527,4 +461,10 @@ pub struct Announcement {
     pub config: Arc<Broker>,
     /// The topics to register.
     pub topics: Arc<crate::protocol::body::topic::TopicConfigTable>,
+}
+
+impl<E: Into<Action>> super::effects::Effects<E> for Vec<Action> {
+    fn push(&mut self, effect: E) {
+        Vec::push(self, effect.into());
+    }
 }

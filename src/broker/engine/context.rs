@@ -3,13 +3,12 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use crate::broker::ha::member_group::follower_id;
 use crate::config::{Broker, FlushDiskType, Role};
 use crate::protocol::ids::{BrokerId, BrokerIdentity, Now, PhysicalOffset};
 use crate::protocol::properties::{self, key};
 use crate::protocol::raft::MemberId;
 use crate::store::View;
-
-use crate::broker::ha::dledger::handler::follower_id;
 
 /// The surroundings of a decision.
 pub struct Turn {

@@ -3,7 +3,6 @@
 //! The only thing the core reads besides its own tables is the store's view, and of it only what is in memory (ends of
 //! queues). Everything that may wait is an action whose result comes back as an event.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +19,7 @@ use crate::remoting::ConnectionId;
 use crate::replication::epochs::{Birth, Epochs};
 use crate::store::{AppendError, Appended, Arrival, View};
 
-use super::action::{Action, AfterAppend, AfterCall, AfterRecord, ConfigFile};
+use super::action::{Action, AfterAppend, AfterCall, AfterRecord};
 use super::consumption::Consumption;
 use super::context::Turn;
 use super::event::{Event, Pulled};
@@ -28,6 +27,7 @@ use crate::broker::clients::Clients;
 use crate::broker::clients::handler::broker_to_client::consume_directly_found;
 use crate::broker::clients::handler::lock;
 use crate::broker::clients::handler::notify;
+use crate::broker::engine::request::ok;
 use crate::broker::error::Error;
 use crate::broker::ha::Leadership;
 use crate::broker::ha::acting_master::handler::join;
@@ -46,7 +46,7 @@ use crate::broker::metadata::creation_latency::Creations;
 use crate::broker::metadata::destination::NewTombstones;
 use crate::broker::metadata::groups::Groups;
 use crate::broker::metadata::handler::tombstone;
-use crate::broker::metadata::persistence::Persistence;
+use crate::broker::metadata::persistence::{ConfigFile, Persistence};
 use crate::broker::metadata::topics::Topics;
 use crate::broker::metadata::uncommitted::Tables;
 use crate::broker::metrics::stats::Stats;
@@ -55,7 +55,6 @@ use crate::broker::pop;
 use crate::broker::pop::Pops;
 use crate::broker::pop::request_modes::RequestModes;
 use crate::broker::pull::handler::{nothing_pulled, read_again};
-use crate::broker::requests;
 use crate::broker::responses::handler::Safer;
 use crate::broker::responses::slave_sync_waiters::Copies;
 use crate::broker::responses::waiters::Waiters;
@@ -71,17 +70,10 @@ use crate::broker::send::unique_ids::UniqueIds;
 use crate::broker::transactions::Transactions;
 use crate::broker::{lite, transactions};
 
+pub use super::request::Client;
+
 /// Silent clients and expired locks are looked for this often (Java: `ClientHousekeepingService`).
 const HOUSEKEEPING_MILLIS: i64 = 10_000;
-
-/// Who sent a request.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Client {
-    /// The connection.
-    pub connection: ConnectionId,
-    /// The other end, as messages store it (`bornHost`).
-    pub remote: SocketAddr,
-}
 
 /// What a broker's files held at start, by [`ConfigFile`].
 #[derive(Debug, Default)]
@@ -316,7 +308,7 @@ impl Core {
                     if after == After::Nothing {
                         self.stats.put_took(took);
                     }
-                    self.answer(to, Answer { response: requests::ok(), after }, actions);
+                    self.answer(to, Answer { response: ok(), after }, actions);
                 }
                 Err(error) => {
                     if dead {
@@ -443,7 +435,7 @@ impl Core {
         self.pops.closed(connection, &self.turn, actions);
         for pull in self.consumption.pending_pulls.forget(connection) {
             // Nobody reads this; it gives the reply slot back.
-            actions.push(Action::Reply { to: pull.to, response: requests::ok() });
+            actions.push(Action::Reply { to: pull.to, response: ok() });
         }
     }
 

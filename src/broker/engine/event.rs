@@ -10,12 +10,14 @@ use crate::remoting::ConnectionId;
 use crate::replication::Incoming;
 use crate::store::{Arrival, Read};
 
-use super::action::{AfterCall, AfterEscape, AfterRecord, ConfigFile, OffsetSearch, RequestId};
-use super::core::Client;
+use super::action::{AfterCall, AfterEscape, AfterRecord};
+use crate::broker::engine::request::{Client, RequestId};
 use crate::broker::ha::controller_mode::ReplicaFile;
 use crate::broker::ha::member_group::Members;
 use crate::broker::ha::replication::catch_up::Original;
 use crate::broker::ha::slave_sync::Fetched;
+use crate::broker::metadata::persistence::ConfigFile;
+use crate::broker::offsets::reset_plan::OffsetSearch;
 use crate::broker::pull::long_poll::Pull;
 use crate::broker::send::handler::reply::Reply;
 

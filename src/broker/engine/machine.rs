@@ -21,11 +21,13 @@ use crate::replication::Incoming;
 use crate::replication::sender::LogState;
 use crate::store::{self, Append, Entry, Job, JobDone, Priority, Store};
 
-use super::action::{Action, AfterAppend, Cleaning, ConfigFile, RequestId};
+use super::action::{Action, AfterAppend, Cleaning};
 use super::core::Core;
 use super::event::Event;
 use super::retention_pins::backlog;
+use crate::broker::engine::request::RequestId;
 use crate::broker::ha::replication::handler::slave::{Refused, copy};
+use crate::broker::metadata::persistence::ConfigFile;
 use crate::broker::pop;
 use crate::broker::pop::admin_responses;
 use crate::broker::scheduled::timer::handler::dequeue::timer_delivery;

@@ -10,10 +10,13 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use crate::broker::metadata::Catalogue;
+use crate::broker::offsets::{ConsumerOffsets, TopicGroup};
 use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::protocol::pop::Source;
 use crate::protocol::properties::key;
 use crate::protocol::record::{BodyCrc, RecordView};
+use crate::protocol::topic_name::RETRY_PREFIX;
 use crate::store::{Batch, GetStatus, Read};
 
 const ATTRIBUTE_PREFIX: &str = "discarded:";
@@ -182,6 +185,31 @@ impl RetryFilter {
             && record.property(key::REAL_TOPIC) != Some(&*self.topic);
         is_pop_retry.then_some(group)
     }
+}
+
+/// Attribute of a shared retry topic whose pull group was deleted. `mqadmin deleteSubGroup` deletes `%RETRY%group` next, and means only that group's part.
+pub(crate) const PULL_GROUP_DELETED: &str = "pull.group.deleted";
+
+/// What a group receives of `pair.topic`; none unless that is one of its retry topics.
+pub(crate) fn filter(catalogue: &Catalogue, offsets: &ConsumerOffsets, pair: &TopicGroup) -> Option<Arc<RetryFilter>> {
+    let TopicGroup { topic, group } = pair;
+    let named_after = topic.strip_prefix(RETRY_PREFIX)?;
+    let unlisted = Default::default();
+    let attributes = catalogue.topics.get(topic).map_or(&unlisted, |(_, config)| &config.attributes);
+    if *named_after == **group {
+        return Some(Arc::new(RetryFilter::of_pull_group(topic, attributes)));
+    }
+    (Source::popped_topic(topic, group) != &**topic).then(|| {
+        Arc::new(RetryFilter::of_pop_group(topic, attributes, group, has_pull_group(catalogue, offsets, topic)))
+    })
+}
+
+/// Whether the group that a retry topic is named after exists, or may have left retries in it.
+pub(crate) fn has_pull_group(catalogue: &Catalogue, offsets: &ConsumerOffsets, retry_topic: &Arc<str>) -> bool {
+    let Some(group) = retry_topic.strip_prefix(RETRY_PREFIX) else { return false };
+    catalogue.groups.get(group).is_some()
+        || offsets.has(&TopicGroup { topic: Arc::clone(retry_topic), group: group.into() })
+        || catalogue.topics.get(retry_topic).is_some_and(|(_, topic)| topic.attributes.contains_key(PULL_GROUP_DELETED))
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! SQL92 filtering is divided into short slices. These tests count reads and turns, and measure no time.
 
-use crate::broker::engine::action::RequestId;
+use crate::broker::engine::request::RequestId;
 use crate::broker::filter::budget::FilterBudget;
 use crate::broker::testing::{Bench, command, send_fields};
 use crate::protocol::codes::request::{NOTIFICATION, POP_MESSAGE, PULL_MESSAGE, SEND_MESSAGE_V2};

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::protocol::ids::BrokerId;
+use crate::protocol::raft::MemberId;
 
 /// The members that the NameServers know, the broker itself included when it is registered: id and `ip:port` for requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -23,4 +24,10 @@ pub enum Presence {
         /// What both have, and what settles it.
         reason: String,
     },
+}
+
+/// The id of a member that does not lead (Java: `DLedgerRoleChangeHandler`).
+#[must_use]
+pub fn follower_id(member: MemberId) -> BrokerId {
+    BrokerId(i64::from(member.0) + 1)
 }

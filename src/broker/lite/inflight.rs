@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::broker::engine::action::RequestId;
+use crate::broker::engine::request::RequestId;
 use crate::broker::offsets::TopicGroup;
 use crate::protocol::ids::{Millis, Moment, QueueOffset};
 

@@ -35,13 +35,14 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use super::engine::action::{Action, OffsetSearch, RequestId};
+use super::engine::action::Action;
 use super::engine::context::Turn;
 use super::engine::event::Event;
 use super::metadata::Catalogue;
 use super::metrics::stats::Stats;
-use super::offsets::{ConsumerOffsets, TopicGroup};
-use super::pop::inflight::InFlight;
+use super::offsets::{ConsumerOffsets, InFlight, TopicGroup};
+use crate::broker::engine::request::RequestId;
+use crate::broker::offsets::reset_plan::OffsetSearch;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Moment, QueueId};
 use crate::store::LITE_QUEUE;

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{Lite, Parts, What};
-use crate::broker::engine::action::{Action, OffsetSearch};
+use crate::broker::engine::action::Action;
 use crate::broker::engine::event::Event;
 use crate::broker::engine::scan::Scan;
 use crate::broker::error::Error;
+use crate::broker::offsets::reset_plan::OffsetSearch;
 use crate::broker::offsets::{PAIRS_MAX, TopicGroup};
 use crate::protocol::body::lite::{OffsetKind, OffsetOption};
 use crate::protocol::headers::offset::Boundary;

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::ready_queues::Hints;
-use crate::broker::engine::action::RequestId;
+use crate::broker::engine::request::RequestId;
 use crate::broker::offsets::TopicGroup;
 use crate::protocol::ids::Now;
 use crate::protocol::lite;

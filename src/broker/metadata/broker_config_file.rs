@@ -12,10 +12,10 @@ use std::path::PathBuf;
 
 use crate::config::Change;
 
-use crate::broker::engine::action::{Action, RequestId};
+use crate::broker::engine::action::Action;
 use crate::broker::error::Error;
 
-use crate::broker::responses::ok;
+use crate::broker::engine::request::{RequestId, ok};
 
 /// The writes of the file.
 #[derive(Debug, Default)]

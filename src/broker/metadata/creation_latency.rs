@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use crate::protocol::codes::response;
 use crate::protocol::ids::Moment;
 
-use crate::broker::engine::action::{Action, RequestId};
+use crate::broker::engine::action::Action;
+use crate::broker::engine::request::RequestId;
 
 /// Upper bounds of the buckets in milliseconds; a last bucket is above them (Java: `BrokerMetricsManager`).
 pub const CREATION_MILLIS_BOUNDS: [u64; 5] = [10, 100, 1_000, 3_000, 5_000];

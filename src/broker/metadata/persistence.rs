@@ -5,11 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::config::Broker;
+use crate::config::{Broker, StoreOptions};
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Moment, millis};
 
-use crate::broker::engine::action::{Action, ConfigFile, RequestId};
+use crate::broker::engine::action::Action;
+use crate::broker::engine::request::RequestId;
 use crate::broker::error::Error;
 
 /// A write that failed is tried again after this long.
@@ -121,5 +122,56 @@ impl Persistence {
         writing.again = false;
         writing.waiting = std::mem::take(&mut writing.next);
         true
+    }
+}
+
+/// The JSON files of a broker's `config` folder.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum ConfigFile {
+    /// `topics.json`.
+    Topics,
+    /// `subscriptionGroup.json`.
+    Groups,
+    /// `consumerOffset.json`.
+    ConsumerOffsets,
+    /// `delayOffset.json`.
+    DelayOffsets,
+    /// `lmqConsumerOffset.json`, with `enableLmq` in the place of `consumerOffset.json`.
+    LmqConsumerOffsets,
+    /// `messageRequestMode.json`, once an operator has set a mode.
+    RequestModes,
+    /// `consumerOrderInfo.json`, once somebody has popped.
+    OrderInfo,
+}
+
+impl ConfigFile {
+    /// Those of every broker, in the order they are loaded.
+    pub const ALL: [ConfigFile; 4] =
+        [ConfigFile::Topics, ConfigFile::Groups, ConfigFile::ConsumerOffsets, ConfigFile::DelayOffsets];
+
+    /// The name under `storePathRootDir/config` (Java: `BrokerPathConfigHelper`).
+    #[must_use]
+    pub fn file_name(self) -> &'static str {
+        match self {
+            ConfigFile::Topics => "topics.json",
+            ConfigFile::Groups => "subscriptionGroup.json",
+            ConfigFile::ConsumerOffsets => "consumerOffset.json",
+            ConfigFile::DelayOffsets => "delayOffset.json",
+            ConfigFile::LmqConsumerOffsets => "lmqConsumerOffset.json",
+            ConfigFile::RequestModes => "messageRequestMode.json",
+            ConfigFile::OrderInfo => "consumerOrderInfo.json",
+        }
+    }
+
+    /// Where a broker keeps the offsets of its consumers (Java: `BrokerController.initialize`).
+    #[must_use]
+    pub fn offsets(store: &StoreOptions) -> ConfigFile {
+        if store.lmq { ConfigFile::LmqConsumerOffsets } else { ConfigFile::ConsumerOffsets }
+    }
+
+    /// Whether it holds the offsets of consumers.
+    #[must_use]
+    pub fn holds_offsets(self) -> bool {
+        matches!(self, ConfigFile::ConsumerOffsets | ConfigFile::LmqConsumerOffsets)
     }
 }

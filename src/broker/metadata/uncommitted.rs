@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use crate::broker::engine::action::{ConfigFile, RequestId};
+use crate::broker::engine::request::RequestId;
+use crate::broker::metadata::persistence::ConfigFile;
 use crate::protocol::command::Command;
 use crate::protocol::ids::PhysicalOffset;
 

@@ -9,8 +9,7 @@ use crate::protocol::{lite, topic_name};
 use crate::store::{Patience, ReadError, View};
 
 use super::snapshot::{OTHERS, PAIRS_SHOWN_MAX};
-use crate::broker::offsets::{QueueOffsets, TopicGroup};
-use crate::broker::pop::inflight::InFlight;
+use crate::broker::offsets::{InFlight, QueueOffsets, TopicGroup};
 
 /// `rocketmq_consumer_lag_messages` and the series beside it.
 #[derive(Clone, Debug, PartialEq, Eq)]

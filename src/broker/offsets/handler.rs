@@ -2,6 +2,7 @@
 
 use crate::broker::engine::consumption::Consumption;
 use crate::broker::engine::context::Turn;
+use crate::broker::engine::request::ok;
 use crate::broker::error::Error;
 use crate::broker::metadata::Catalogue;
 use crate::protocol::command::Command;
@@ -9,8 +10,6 @@ use crate::protocol::headers::offset::{
     MaxOffsetRequest, OffsetResponse, QueryConsumerOffsetRequest, QueueRequest, UpdateConsumerOffsetRequest,
 };
 use crate::protocol::ids::{QueueId, QueueOffset};
-
-use crate::broker::requests::ok;
 
 /// QUERY_CONSUMER_OFFSET: the committed offset; 0 for a group that is new to a queue of which nothing has expired, however old its
 /// messages are; else code 22, and the client follows its `consumeFromWhere`.

@@ -413,3 +413,14 @@ impl ConsumerOffsets {
 fn entries(table: &OffsetTable) -> impl Iterator<Item = (TopicGroup, QueueId)> {
     table.iter().flat_map(|(key, queues)| queues.keys().map(|queue| (key.clone(), *queue)))
 }
+
+/// What a group has in flight of a queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct InFlight {
+    /// The first of them, or `next`.
+    pub oldest: QueueOffset,
+    /// How many.
+    pub messages: i64,
+    /// Where the group goes on.
+    pub next: QueueOffset,
+}

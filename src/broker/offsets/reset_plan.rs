@@ -4,7 +4,9 @@
 //! follows the rest of the request: a rewind leaves an idle queue at its end, and that must not discard the retries of this queue.
 
 use std::ops::Range;
+use std::sync::Arc;
 
+use crate::broker::engine::request::RequestId;
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
 
 /// A time that is at most this old means "now". It allows for the connection setup of a tool and for a small clock skew.
@@ -51,6 +53,21 @@ pub fn skipped_queues(target: ResetTarget, moves: &[QueueMove], now: Millis) -> 
         }
     }
     ranges
+}
+
+/// A search for the offsets of one time.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OffsetSearch {
+    /// Who waits.
+    pub to: RequestId,
+    /// The group whose offsets will be reset.
+    pub group: Arc<str>,
+    /// The topic.
+    pub topic: Arc<str>,
+    /// The queues.
+    pub queues: Vec<QueueId>,
+    /// The time; `None` means the end of each queue.
+    pub time: Option<Millis>,
 }
 
 #[cfg(test)]

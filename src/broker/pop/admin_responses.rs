@@ -11,9 +11,11 @@ use std::collections::BTreeMap;
 
 use super::handler::{answer_when, goal, reached};
 use super::revive_log_reader::ReviveLog;
-use crate::broker::engine::action::{Action, ConfigFile, RequestId};
+use crate::broker::engine::action::Action;
 use crate::broker::engine::core::Core;
+use crate::broker::engine::request::RequestId;
 use crate::broker::error::Error;
+use crate::broker::metadata::persistence::ConfigFile;
 use crate::protocol::codes::response;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Moment, PhysicalOffset};

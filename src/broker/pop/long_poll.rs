@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use crate::broker::engine::action::RequestId;
+use crate::broker::engine::request::RequestId;
 use crate::broker::offsets::TopicGroup;
 use crate::broker::pop::inflight::GroupQueue;
 use crate::protocol::filter::TagFilter;

@@ -41,13 +41,13 @@ mod timer_records;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use super::engine::action::{Action, RequestId};
+use super::engine::action::Action;
 use super::engine::consumption::Consumption;
 use super::engine::context::Turn;
-use super::engine::core::Client;
 use super::metadata::Catalogue;
 use super::metrics::stats::Stats;
 use super::offsets::TopicGroup;
+use crate::broker::engine::request::{Client, RequestId};
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Millis, Moment, PhysicalOffset, QueueId, QueueOffset};
 use crate::remoting::ConnectionId;

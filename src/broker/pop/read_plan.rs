@@ -8,9 +8,9 @@ use super::reader::{NewQueue, ReadMessages, Route, Supply};
 use super::requests::{check_readable, nothing};
 use super::service::Tenure;
 use crate::broker::engine::action::Action;
+use crate::broker::filter::retry;
 use crate::broker::offsets::TopicGroup;
 use crate::broker::pop::inflight::{Cursor, GroupQueue};
-use crate::broker::retry::handler::admin;
 use crate::config;
 use crate::protocol::body::group::SubscriptionGroupConfig;
 use crate::protocol::body::topic::TopicConfig;
@@ -144,7 +144,7 @@ impl Tenure {
             supplies.extend(removed.filter_map(|(other, cursor)| self.supply_until(pair, other, cursor.next)));
         }
         for supply in &mut supplies {
-            supply.retry_filter = admin::filter(cx.catalogue, &cx.consumption.offsets, &supply.queue.pair);
+            supply.retry_filter = retry::filter(cx.catalogue, &cx.consumption.offsets, &supply.queue.pair);
         }
         supplies
     }

@@ -16,8 +16,8 @@ use crate::broker::engine::context::Turn;
 use crate::broker::engine::event::Event;
 use crate::broker::engine::scan::Scan;
 use crate::broker::error::Error;
+use crate::broker::filter::retry;
 use crate::broker::pop::inflight::{Checkpoint, CheckpointId, GroupQueue, Lease, Leases, Phase, RevivePlace, records};
-use crate::broker::retry::handler::admin;
 use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::ids::{Millis, Moment, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::pop::Source;
@@ -166,7 +166,7 @@ impl Tenure {
         // It may have been acknowledged or extended while it was read.
         let Some(checkpoint) = self.leases.get(id).filter(|known| known.lease(lease.offset).is_some()) else { return };
         // A reset of some queues does not know which retries in flight come from them. A copy would count as a new retry.
-        let filter = admin::filter(cx.catalogue, &cx.consumption.offsets, &queue.pair);
+        let filter = retry::filter(cx.catalogue, &cx.consumption.offsets, &queue.pair);
         let stored = record.as_ref().and_then(|record| RecordView::parse(record, BodyCrc::Trust).ok());
         if filter.zip(stored).is_some_and(|(filter, stored)| !filter.accepts(&stored)) {
             return self.finish(&queue, lease.offset, cx);
@@ -264,7 +264,7 @@ fn retry_queue(GroupQueue { pair, id }: &GroupQueue, cx: &mut Context<'_>) -> Op
     let (options, now) = (&cx.turn.config.pop, cx.turn.time.wall);
     let source = match topic_name::is_retry(&pair.topic) {
         // A copy in the retry topic of another group would reach that group too.
-        true if admin::filter(cx.catalogue, &cx.consumption.offsets, pair).is_none() => return None,
+        true if retry::filter(cx.catalogue, &cx.consumption.offsets, pair).is_none() => return None,
         true => Source::Topic,
         false if options.retry_v2 => Source::RetryV2,
         false => Source::RetryV1,

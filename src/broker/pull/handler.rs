@@ -12,19 +12,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::broker::engine::action::{Action, RequestId};
+use crate::broker::engine::action::Action;
 use crate::broker::engine::consumption::Consumption;
 use crate::broker::engine::context::Turn;
-use crate::broker::engine::core::{Client, Core};
+use crate::broker::engine::core::Core;
+use crate::broker::engine::request::{Client, RequestId};
 use crate::broker::error::Error;
-use crate::broker::filter::sql;
 use crate::broker::filter::sql::Search;
+use crate::broker::filter::{retry, sql};
 use crate::broker::ha::Leadership;
 use crate::broker::metadata::Catalogue;
 use crate::broker::metrics::stats::Stats;
 use crate::broker::offsets::TopicGroup;
 use crate::broker::pull::long_poll::{Advice, Pull, SlaveAdvice};
-use crate::broker::retry::handler::admin;
 use crate::protocol::body::group::SubscriptionGroupConfig;
 use crate::protocol::body::heartbeat::{MessageModel, SubscriptionData};
 use crate::protocol::codes::response;
@@ -83,7 +83,7 @@ impl Core {
         let hold_until = hold_until(&self.turn, &header);
         let until = hold_until.unwrap_or_else(|| self.turn.time.steady.plus(sql::UNHELD_MILLIS));
         let pair = TopicGroup { topic, group };
-        let retry_filter = admin::filter(&self.catalogue, &self.consumption.offsets, &pair);
+        let retry_filter = retry::filter(&self.catalogue, &self.consumption.offsets, &pair);
         let TopicGroup { topic, group } = pair;
         let pull = Box::new(Pull {
             retry_filter,

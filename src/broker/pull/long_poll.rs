@@ -17,7 +17,7 @@ use crate::protocol::filter::TagFilter;
 use crate::protocol::ids::{Moment, QueueId, QueueOffset};
 use crate::remoting::ConnectionId;
 
-use crate::broker::engine::action::RequestId;
+use crate::broker::engine::request::RequestId;
 use crate::broker::filter::retry::RetryFilter;
 use crate::broker::filter::sql::Search;
 

@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 
-use crate::broker::engine::action::RequestId;
+use crate::broker::engine::request::RequestId;
 use crate::broker::filter::sql;
 use crate::broker::testing::{Bench, command, send_fields, shown};
 use crate::protocol::batch::{self, BatchMessage};

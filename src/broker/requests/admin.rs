@@ -2,8 +2,8 @@
 
 use crate::broker::admin::handler::cleanup::{clean, clean_unused_topics};
 use crate::broker::clients::handler::broker_to_client::{consume_directly, consumer_status, forward_running_info};
-use crate::broker::engine::action::{Action, Cleaning, RequestId};
-use crate::broker::engine::core::{Client, Core};
+use crate::broker::engine::action::{Action, Cleaning};
+use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::ha::replication::handler::admin::exchange_ha_info;
 use crate::broker::pop::admin_responses;
@@ -13,6 +13,7 @@ use crate::protocol::ids::Millis;
 
 use super::Outcome;
 use crate::broker::admin::handler::{broker_config, consume_queue, runtime_info, stats};
+use crate::broker::engine::request::{Client, RequestId};
 use crate::broker::metadata::handler::{groups, topics};
 use crate::broker::pop::handler::assignment;
 use crate::broker::scheduled::timer::handler;

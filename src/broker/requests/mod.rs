@@ -20,17 +20,16 @@ use crate::protocol::command::Command;
 use crate::protocol::ids::Millis;
 use crate::protocol::requests::{Needs, Port};
 
-pub use super::responses::{ok, ok_json};
-
 use super::admin::handler::query_message::Query;
-use super::engine::action::{Action, RequestId};
+use super::engine::action::Action;
 use super::engine::context::Turn;
-use super::engine::core::{Client, Core};
+use super::engine::core::Core;
 use super::error::Error;
 use super::ha::Leadership;
 use super::metadata::Catalogue;
 use super::metadata::creation_latency::Creation;
 use super::responses::{Answer, Answers};
+use crate::broker::engine::request::{Client, RequestId, ok_json};
 
 /// From this version on a client says itself how often a message is tried (Java: `V3_4_9`).
 const CLIENT_SAYS_RECONSUME_TIMES: i32 = version::V3_4_9;

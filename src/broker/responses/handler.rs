@@ -20,11 +20,13 @@ use crate::remoting::Unbuilt;
 use super::slave_sync_waiters::Revisions;
 use super::waiters::{Deadlines, Goal, Late};
 use super::{After, Answer, Change, Stored};
-use crate::broker::engine::action::{Action, ConfigFile, RequestId};
+use crate::broker::engine::action::Action;
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
+use crate::broker::engine::request::{RequestId, ok};
 use crate::broker::error::Error;
 use crate::broker::ha::controller_mode::handler::slaves_for_tables;
+use crate::broker::metadata::persistence::ConfigFile;
 use crate::broker::metadata::table::Table as _;
 use crate::broker::pull::handler::nothing_new;
 use crate::broker::responses;
@@ -135,7 +137,7 @@ impl Core {
     /// Answers those who wait for slaves, for tables and for messages.
     pub(crate) fn release_waiting(&mut self, actions: &mut Vec<Action>) {
         let (watches, unconfirmed) = self.answers.copies.drain();
-        actions.extend(watches.into_iter().map(|to| Action::Reply { to, response: responses::ok() }));
+        actions.extend(watches.into_iter().map(|to| Action::Reply { to, response: ok() }));
         for (to, change, response) in unconfirmed {
             self.answer_when_safe(change, to, response, actions);
         }

@@ -10,10 +10,9 @@ use crate::protocol::codes::response;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
-use super::engine::action::{ConfigFile, RequestId};
-
 use super::metadata::broker_config_file::ConfigFileWrites;
-use super::metadata::persistence::Persistence;
+use super::metadata::persistence::{ConfigFile, Persistence};
+use crate::broker::engine::request::RequestId;
 use slave_sync_waiters::Copies;
 use waiters::{Goal, Waiters};
 
@@ -127,16 +126,4 @@ pub fn commit_timed_out(response: Command) -> Command {
         opaque: response.opaque,
         ..Command::default()
     }
-}
-
-/// A success without more.
-#[must_use]
-pub fn ok() -> Command {
-    Command { code: response::SUCCESS, ..Command::default() }
-}
-
-/// A success with a JSON body in Java's dialect.
-#[must_use]
-pub fn ok_json(body: &impl serde::Serialize) -> Command {
-    Command { body: crate::protocol::json::to_java(body).into(), ..ok() }
 }

@@ -18,10 +18,11 @@ use crate::store::{Batch, GetStatus, Patience, ReadError, ReadRequest, View};
 
 use super::actor::Inbound;
 use crate::broker::admin::handler::query_message::Query;
-use crate::broker::engine::action::{AfterRecord, OffsetSearch};
+use crate::broker::engine::action::AfterRecord;
 use crate::broker::engine::event::{DelayedUnit, Event, Pulled};
 use crate::broker::engine::scan::Scan;
 use crate::broker::error::Error;
+use crate::broker::offsets::reset_plan::OffsetSearch;
 use crate::broker::pull::handler;
 use crate::broker::pull::long_poll::Pull;
 use crate::broker::scheduled::delay::copies::copied_from;

@@ -26,7 +26,6 @@ use super::actor::{Actor, LocalLinks, Parts};
 use super::handle::{Handle, Started};
 use super::readers::Readers;
 use super::replication_tasks::LinkTasks;
-use crate::broker::engine::action::ConfigFile;
 use crate::broker::engine::context::first_role;
 use crate::broker::engine::core::{Core, Loaded};
 use crate::broker::engine::machine::Machine;
@@ -42,6 +41,7 @@ use crate::broker::ha::member_group::{Members, Presence};
 use crate::broker::ha::upstream::Upstream;
 use crate::broker::metadata::handler::load;
 use crate::broker::metadata::handler::load::{restore, unreadable};
+use crate::broker::metadata::persistence::ConfigFile;
 use crate::broker::metrics::stages::Stages;
 
 /// Control messages that may wait: snapshots, stops, closed connections. Of further closed ones the broker finds out by itself.

@@ -22,8 +22,8 @@ use crate::protocol::json;
 use crate::remoting::ConnectionId;
 use crate::store::{Append, GetStatus, Job, NewMessage, Options, Patience, Progress, Store, View};
 
-use super::engine::action::{Action, ConfigFile, RequestId};
-use super::engine::core::{Client, Core, Loaded};
+use super::engine::action::Action;
+use super::engine::core::{Core, Loaded};
 use super::engine::event::{Event, Pulled};
 use super::engine::machine::{Before, Host, Input, Inputs, Machine, Writing};
 use super::metadata::table::Table as _;
@@ -32,6 +32,8 @@ use super::metrics::lag::Places;
 use super::metrics::snapshot::{Snapshot, pairs};
 use super::pull::handler;
 use super::runtime::readers;
+use crate::broker::engine::request::{Client, RequestId};
+use crate::broker::metadata::persistence::ConfigFile;
 
 /// Noon of some day.
 pub(super) const START: Millis = Millis(1_700_000_000_000);

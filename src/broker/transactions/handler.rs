@@ -1,6 +1,6 @@
 //! END_TRANSACTION (37) and RESUME_CHECK_HALF_MESSAGE (323), and what transactions need of the other parts of a broker.
 
-use crate::broker::engine::action::{Action, RequestId};
+use crate::broker::engine::action::Action;
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
@@ -19,6 +19,7 @@ use crate::protocol::{message_id, sys_flag};
 use crate::quorum::Member;
 use crate::store::Appended;
 
+use crate::broker::engine::request::{RequestId, ok};
 use crate::broker::requests::Outcome;
 
 /// Whether a send begins a transaction. A committed message still says so when it is sent again for another try.
@@ -51,7 +52,7 @@ pub(crate) fn handle(
         let decision = match header.commit_or_rollback {
             sys_flag::TRANSACTION_COMMIT => Decision::Commit,
             sys_flag::TRANSACTION_ROLLBACK => Decision::Rollback,
-            sys_flag::TRANSACTION_NONE => return Ok(crate::broker::requests::ok().into()),
+            sys_flag::TRANSACTION_NONE => return Ok(ok().into()),
             other => {
                 return Err(invalid(format!("commitOrRollback is {other}, expected 8 (commit), 12 (rollback) or 0")));
             }
@@ -79,10 +80,8 @@ pub(in crate::broker) fn found(core: &mut Core, found: Found, actions: &mut Vec<
     let Core { transactions, catalogue, turn, .. } = core;
     let destination = |topic: &str, queue, at| catalogue.destination(turn, topic, queue, at);
     match transactions.found(turn, found, &destination, actions) {
-        Some(Request { to, is_awaited: true, .. }) => {
-            answer_repetition(core, to, crate::broker::requests::ok(), actions)
-        }
-        Some(Request { to, .. }) => actions.push(Action::Reply { to, response: crate::broker::requests::ok() }),
+        Some(Request { to, is_awaited: true, .. }) => answer_repetition(core, to, ok(), actions),
+        Some(Request { to, .. }) => actions.push(Action::Reply { to, response: ok() }),
         None => {}
     }
 }
@@ -116,7 +115,7 @@ pub(in crate::broker) fn written(
         })
     });
     match after {
-        Ok(after) => core.answer(to, Answer { response: crate::broker::requests::ok(), after }, actions),
+        Ok(after) => core.answer(to, Answer { response: ok(), after }, actions),
         Err(error) => actions.push(Action::Reply { to, response: error.to_response() }),
     }
 }

@@ -32,8 +32,9 @@ pub(crate) mod tests;
 
 use std::sync::Arc;
 
-use crate::broker::engine::action::{Action, AfterAppend, RequestId};
+use crate::broker::engine::action::{Action, AfterAppend};
 use crate::broker::engine::context::Turn;
+use crate::broker::engine::request::RequestId;
 use crate::broker::error::Error;
 use crate::protocol::ids::{Millis, Moment, PhysicalOffset, QueueId};
 use crate::protocol::properties::key;

@@ -4,9 +4,9 @@
 use std::fmt::Write;
 use std::sync::Arc;
 
-use crate::broker::engine::action::{Action, RequestId};
+use crate::broker::engine::action::Action;
 use crate::broker::engine::consumption::Consumption;
-use crate::broker::engine::core::{Client, Core};
+use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::scheduled::Schedule;
 use crate::config::{Change, Errors};
@@ -15,7 +15,8 @@ use crate::protocol::headers::broker_admin::BrokerConfigResponse;
 use crate::protocol::ids::Millis;
 use crate::protocol::json;
 
-use crate::broker::requests::{Outcome, ok};
+use crate::broker::engine::request::{Client, RequestId, ok};
+use crate::broker::requests::Outcome;
 
 impl Core {
     /// UPDATE_BROKER_CONFIG: all keys of the request or none. Keys that the broker has from its own properties file are

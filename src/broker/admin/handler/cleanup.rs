@@ -9,7 +9,8 @@ use crate::broker::metadata::Catalogue;
 use crate::broker::metrics::stats::Stats;
 use crate::protocol::topic_name;
 
-use crate::broker::requests::{Outcome, ok};
+use crate::broker::engine::request::ok;
+use crate::broker::requests::Outcome;
 
 /// CLEAN_EXPIRED_CONSUMEQUEUE and DELETE_EXPIRED_COMMITLOG.
 pub(crate) fn clean(turn: &Turn, cleaning: Cleaning, actions: &mut Vec<Action>) -> Outcome {

@@ -12,7 +12,7 @@ use crate::protocol::ids::{QueueId, QueueOffset};
 use crate::store::{Patience, ReadError, View};
 
 use super::stats::StatsQuery;
-use crate::broker::requests::ok_json;
+use crate::broker::engine::request::ok_json;
 
 /// Units of one answer at most, whatever is asked for.
 const UNITS_MAX: i64 = 10_000;

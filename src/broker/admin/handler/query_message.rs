@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use crate::broker::engine::context::Turn;
+use crate::broker::engine::request::ok;
 use crate::broker::error::Error;
 use crate::protocol::codes::request;
 use crate::protocol::command::{Body, Command};
@@ -16,8 +17,6 @@ use crate::protocol::headers::query::{QueryMessageRequest, QueryMessageResponse,
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId};
 use crate::protocol::lite;
 use crate::store::{KeyQuery, Patience, ReadError, View};
-
-use crate::broker::requests::ok;
 
 /// Messages a query for a unique key returns at most (Java: `defaultQueryMaxNum`).
 const UNIQUE_KEY_MESSAGES_MAX: usize = 32;

@@ -29,7 +29,7 @@ use crate::store::{Patience, ReadError, View};
 
 use super::consume_queue::UnitsQuery;
 use super::query_message::Query;
-use crate::broker::requests::ok_json;
+use crate::broker::engine::request::ok_json;
 
 /// A body that lacks the store times of messages.
 #[derive(Clone, Debug, PartialEq)]

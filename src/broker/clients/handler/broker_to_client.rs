@@ -16,14 +16,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::broker::clients::Clients;
-use crate::broker::engine::action::{Action, AfterRecord, ConfigFile, OffsetSearch, RequestId};
+use crate::broker::engine::action::{Action, AfterRecord};
 use crate::broker::engine::context::Turn;
-use crate::broker::engine::core::{Client, Core};
+use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::lite;
 use crate::broker::metadata::Catalogue;
 use crate::broker::offsets::TopicGroup;
-use crate::broker::offsets::reset_plan::ResetTarget;
+use crate::broker::offsets::reset_plan::{OffsetSearch, ResetTarget};
 use crate::broker::pull::handler::{moved, read_again};
 use crate::broker::responses::Answer;
 use crate::broker::retry::handler::admin::RetryTopics;
@@ -38,7 +38,9 @@ use crate::protocol::message_id;
 use crate::remoting::ConnectionId;
 
 use crate::broker::admin::handler::stats::queue as queue_of;
-use crate::broker::requests::{Outcome, ok_json};
+use crate::broker::engine::request::{Client, RequestId, ok_json};
+use crate::broker::metadata::persistence::ConfigFile;
+use crate::broker::requests::Outcome;
 
 impl Core {
     /// INVOKE_BROKER_TO_RESET_OFFSET: to an offset of one queue, or to a time.

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use crate::broker::clients::Clients;
 use crate::broker::clients::lock_quorum::Outcome;
 use crate::broker::clients::locks::LockedQueue;
-use crate::broker::engine::action::{Action, AfterCall, RequestId};
+use crate::broker::engine::action::{Action, AfterCall};
 use crate::broker::engine::context::Turn;
 use crate::broker::error::Error;
 use crate::broker::ha::Leadership;
@@ -15,8 +15,8 @@ use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::protocol::json;
 
+use crate::broker::engine::request::{RequestId, ok, ok_json};
 use crate::broker::requests::body::body;
-use crate::broker::requests::{ok, ok_json};
 
 /// Another member has this long for its vote, as in Java.
 const VOTE_MILLIS: u64 = 1_000;

@@ -12,7 +12,6 @@ use crate::broker::clients::registry::{Changed, GroupBeat, Member};
 use crate::broker::engine::action::Action;
 use crate::broker::engine::consumption::Consumption;
 use crate::broker::engine::context::Turn;
-use crate::broker::engine::core::Client;
 use crate::broker::error::Error;
 use crate::broker::metadata::Catalogue;
 use crate::protocol::body::heartbeat::{CheckClientRequest, ConsumerData, ConsumerIdList, HeartbeatData};
@@ -22,8 +21,8 @@ use crate::protocol::headers::client::{ConsumerGroupRequest, HeartbeatResponse, 
 use crate::protocol::sys_flag;
 use crate::protocol::topic_name;
 
+use crate::broker::engine::request::{Client, ok, ok_json};
 use crate::broker::requests::body::body;
-use crate::broker::requests::{ok, ok_json};
 
 /// HEART_BEAT, versions 1 and 2.
 pub(crate) fn heartbeat(

@@ -11,13 +11,13 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::broker::engine::internal_messages::system_message;
 use crate::broker::metadata::groups::GroupEntry;
 use crate::protocol::body::group::SubscriptionGroupConfig;
 use crate::protocol::body::topic::TopicConfig;
-use crate::protocol::ids::{Millis, PhysicalOffset, QueueId};
+use crate::protocol::ids::Millis;
 use crate::protocol::json;
 use crate::protocol::properties::{self, key};
 use crate::protocol::topic_name;
@@ -109,29 +109,6 @@ impl Changed {
             properties::append(&mut properties, key::GONE_TOPIC, name);
         }
         system_message(topic_name::DLEDGER_TABLES, now, host, properties, body.into())
-    }
-}
-
-/// A message that a member writes for its group.
-pub(in crate::broker) fn system_message(
-    topic: &'static str,
-    now: Millis,
-    host: SocketAddr,
-    properties: String,
-    body: Bytes,
-) -> NewMessage {
-    NewMessage {
-        topic: topic.into(),
-        queue: QueueId(0),
-        flag: 0,
-        sys_flag: 0,
-        born: now,
-        born_host: host,
-        store_host: host,
-        reconsume_times: 0,
-        prepared_transaction_offset: PhysicalOffset(0),
-        properties: properties.into(),
-        body,
     }
 }
 

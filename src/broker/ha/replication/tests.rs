@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::broker::engine::action::RequestId;
 use crate::broker::engine::event::Event;
+use crate::broker::engine::request::RequestId;
 use crate::broker::ha::replication::handler::Replicas;
 use crate::broker::testing::{Bench, command, send_fields};
 use crate::protocol::body::stats::HaRuntimeInfo;

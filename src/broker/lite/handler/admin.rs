@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::split;
-use crate::broker::engine::action::{Action, OffsetSearch};
+use crate::broker::engine::action::Action;
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::lite::ack::InheritedHandles;
@@ -11,6 +11,7 @@ use crate::broker::lite::evictions::LITE_EVICTIONS;
 use crate::broker::lite::offset_reset::Reset;
 use crate::broker::lite::{Lite, attributes, journal};
 use crate::broker::metadata::Catalogue;
+use crate::broker::offsets::reset_plan::OffsetSearch;
 use crate::broker::requests::Outcome;
 use crate::protocol::headers::group_admin::CloneGroupOffsetRequest;
 use crate::protocol::lite;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::broker::clients::Clients;
-use crate::broker::engine::action::{Action, ConfigFile};
+use crate::broker::engine::action::Action;
 use crate::broker::engine::consumption::Consumption;
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
@@ -29,9 +29,10 @@ use crate::protocol::ids::QueueId;
 use crate::protocol::topic_name;
 
 use super::topics::{QUEUES_MAX, page, remove_retry_topics};
+use crate::broker::engine::request::{ok, ok_json};
 use crate::broker::metadata::attributes::alter_group;
+use crate::broker::metadata::persistence::ConfigFile;
 use crate::broker::requests::body::body;
-use crate::broker::requests::{ok, ok_json};
 
 /// UPDATE_AND_CREATE_SUBSCRIPTIONGROUP.
 pub(crate) fn update_group(catalogue: &mut Catalogue, turn: &Turn, command: &Command) -> Result<Answer, Error> {

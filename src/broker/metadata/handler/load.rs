@@ -22,12 +22,12 @@ use crate::protocol::json::JsonError;
 use crate::protocol::sys_flag::perm;
 use crate::protocol::topic_name;
 
-use crate::broker::engine::action::ConfigFile;
 use crate::broker::engine::consumption::Consumption;
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Loaded;
 use crate::broker::metadata::Catalogue;
 use crate::broker::metadata::groups::Groups;
+use crate::broker::metadata::persistence::ConfigFile;
 use crate::broker::metadata::topics::Topics;
 use crate::broker::offsets::ConsumerOffsets;
 use crate::broker::pop::request_modes::RequestModes;

@@ -1,7 +1,8 @@
 //! The tables of all parts go to their files when that is due: topics and groups at once, offsets at their intervals.
 
-use crate::broker::engine::action::{Action, ConfigFile};
+use crate::broker::engine::action::Action;
 use crate::broker::engine::core::Core;
+use crate::broker::metadata::persistence::ConfigFile;
 use crate::broker::metadata::table::Table as _;
 use crate::protocol::ids::{Moment, millis};
 

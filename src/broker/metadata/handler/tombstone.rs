@@ -8,12 +8,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smallvec::smallvec;
 
-use crate::broker::engine::action::{Action, AfterAppend, ConfigFile, RequestId};
+use crate::broker::engine::action::{Action, AfterAppend};
 use crate::broker::engine::context::Turn;
+use crate::broker::engine::internal_messages::system_message;
+use crate::broker::engine::request::{RequestId, ok};
 use crate::broker::error::Error;
-use crate::broker::ha::dledger::metadata_record::system_message;
 use crate::broker::metadata::Catalogue;
-use crate::broker::responses::{Answer, ok};
+use crate::broker::metadata::persistence::ConfigFile;
+use crate::broker::responses::Answer;
 use crate::protocol::topic_name;
 use crate::store::{Append, Appended, NewMessage};
 

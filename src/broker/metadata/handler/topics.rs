@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::broker::clients::Clients;
-use crate::broker::engine::action::{Action, ConfigFile, RequestId};
+use crate::broker::engine::action::Action;
 use crate::broker::engine::consumption::Consumption;
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
@@ -31,10 +31,11 @@ use crate::protocol::json;
 use crate::protocol::sys_flag::perm;
 use crate::protocol::topic_name;
 
+use crate::broker::engine::request::{RequestId, ok, ok_json};
 use crate::broker::metadata::attributes::{alter, parse};
 use crate::broker::metadata::lookup::TOPICS_FULL;
+use crate::broker::metadata::persistence::ConfigFile;
 use crate::broker::requests::body::body;
-use crate::broker::requests::{ok, ok_json};
 
 /// Queues of one topic; Java takes any number, and loops over all of them in many requests.
 pub const QUEUES_MAX: i32 = 65_536;

@@ -7,14 +7,14 @@
 use std::collections::BTreeMap;
 
 use crate::broker::clients::Clients;
-use crate::broker::engine::action::ConfigFile;
 use crate::broker::engine::consumption::Consumption;
 use crate::broker::engine::context::Turn;
+use crate::broker::engine::request::{ok, ok_json};
 use crate::broker::error::Error;
 use crate::broker::metadata::Catalogue;
+use crate::broker::metadata::persistence::ConfigFile;
 use crate::broker::pop::request_modes::MODES_MAX;
 use crate::broker::requests::body::body;
-use crate::broker::requests::{ok, ok_json};
 use crate::broker::responses::Answer;
 use crate::protocol::body::MessageQueue;
 use crate::protocol::body::assignment::{

@@ -22,4 +22,4 @@ pub mod records;
 mod table;
 
 pub use checkpoint::{Checkpoint, CheckpointId, GroupQueue, Lease, Phase, RevivePlace, Stamp};
-pub use table::{Cursor, InFlight, Leases};
+pub use table::{Cursor, Leases};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{Checkpoint, CheckpointId, GroupQueue, Lease, Phase, RevivePlace, Stamp};
-use crate::broker::offsets::{QueueOffsets, TopicGroup};
+use crate::broker::offsets::{InFlight, QueueOffsets, TopicGroup};
 use crate::protocol::ids::{Moment, QueueId, QueueOffset};
 
 /// Where a group stands in a queue.
@@ -83,17 +83,6 @@ impl Cursor {
             self.blocking -= 1;
         }
     }
-}
-
-/// What a group has in flight of a queue.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct InFlight {
-    /// The first of them, or `next`.
-    pub oldest: QueueOffset,
-    /// How many.
-    pub messages: i64,
-    /// Where the group goes on.
-    pub next: QueueOffset,
 }
 
 /// The table.

@@ -9,8 +9,8 @@ mod roles;
 mod timer_records;
 mod unordered;
 
-use crate::broker::engine::action::RequestId;
 use crate::broker::engine::core::{Core, Loaded};
+use crate::broker::engine::request::RequestId;
 use crate::broker::metadata::table::Table as _;
 use crate::broker::testing::{Bench, command};
 use crate::protocol::codes::request;

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
-use crate::broker::filter::retry::{Discard, Owner, RetryFilter};
+use crate::broker::filter::retry::{Discard, Owner, PULL_GROUP_DELETED, has_pull_group};
 use crate::broker::metadata::Catalogue;
 use crate::broker::offsets::reset_plan;
 use crate::broker::offsets::reset_plan::{QueueMove, ResetTarget};
@@ -34,31 +34,6 @@ use crate::protocol::topic_name::{self, RETRY_PREFIX};
 
 /// Bytes of the attributes of one retry topic: room for about a hundred discards.
 const ATTRIBUTE_BYTES_MAX: usize = 8 << 10;
-
-/// Attribute of a shared retry topic whose pull group was deleted. `mqadmin deleteSubGroup` deletes `%RETRY%group` next, and means only that group's part.
-const PULL_GROUP_DELETED: &str = "pull.group.deleted";
-
-/// What a group receives of `pair.topic`; none unless that is one of its retry topics.
-pub(crate) fn filter(catalogue: &Catalogue, offsets: &ConsumerOffsets, pair: &TopicGroup) -> Option<Arc<RetryFilter>> {
-    let TopicGroup { topic, group } = pair;
-    let named_after = topic.strip_prefix(RETRY_PREFIX)?;
-    let unlisted = Default::default();
-    let attributes = catalogue.topics.get(topic).map_or(&unlisted, |(_, config)| &config.attributes);
-    if *named_after == **group {
-        return Some(Arc::new(RetryFilter::of_pull_group(topic, attributes)));
-    }
-    (Source::popped_topic(topic, group) != &**topic).then(|| {
-        Arc::new(RetryFilter::of_pop_group(topic, attributes, group, has_pull_group(catalogue, offsets, topic)))
-    })
-}
-
-/// Whether the group that a retry topic is named after exists, or may have left retries in it.
-fn has_pull_group(catalogue: &Catalogue, offsets: &ConsumerOffsets, retry_topic: &Arc<str>) -> bool {
-    let Some(group) = retry_topic.strip_prefix(RETRY_PREFIX) else { return false };
-    catalogue.groups.get(group).is_some()
-        || offsets.has(&TopicGroup { topic: Arc::clone(retry_topic), group: group.into() })
-        || catalogue.topics.get(retry_topic).is_some_and(|(_, topic)| topic.attributes.contains_key(PULL_GROUP_DELETED))
-}
 
 /// Every group and topic whose POP retry topic has this name.
 fn splits(retry_topic: &str) -> impl Iterator<Item = (&str, &str)> {

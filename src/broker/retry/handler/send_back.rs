@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::broker::engine::action::{Action, AfterAppend, AfterEscape, AfterRecord, RequestId};
+use crate::broker::engine::action::{Action, AfterAppend, AfterEscape, AfterRecord};
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
@@ -30,6 +30,7 @@ use crate::protocol::sys_flag::{self, perm};
 use crate::protocol::topic_name;
 use crate::store::{Append, NewMessage};
 
+use crate::broker::engine::request::RequestId;
 use crate::broker::metadata::lookup::TOPICS_FULL;
 
 /// Delay level of the first retry when the client leaves it to the broker (10 s with Java's levels).
@@ -71,7 +72,7 @@ impl Core {
         let header = SendBackRequest::decode(&command.ext)?;
         let (group, settings) = self.catalogue.group_in_use(&self.turn, header.group)?;
         if settings.retry_queue_nums <= 0 && header.delay_level >= 0 {
-            actions.push(Action::Reply { to, response: crate::broker::requests::ok() });
+            actions.push(Action::Reply { to, response: crate::broker::engine::request::ok() });
             return Ok(());
         }
         let send_back = SendBack {
@@ -125,7 +126,7 @@ pub(in crate::broker) fn send_back_found(
     let is_deleted = |topic| turn.view.is_deleted_after(topic, message.physical_offset) == Some(true);
     let retried_topic = message.property(key::RETRY_TOPIC).filter(|_| topic_name::is_retry(message.topic));
     if is_deleted(retried_topic.unwrap_or(message.topic)) {
-        actions.push(Action::Reply { to: send_back.to, response: crate::broker::requests::ok() });
+        actions.push(Action::Reply { to: send_back.to, response: crate::broker::engine::request::ok() });
         return Ok(());
     }
     let mut properties = message.properties_text().into_owned();

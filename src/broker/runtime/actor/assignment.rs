@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Shell;
-use crate::broker::engine::action::RequestId;
+use crate::broker::engine::request::RequestId;
 use crate::broker::pop::handler::assignment::Share;
 use crate::env::TaskKind;
 use crate::protocol::body::route::TopicRouteData;

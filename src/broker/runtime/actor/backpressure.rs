@@ -9,7 +9,7 @@ use std::sync::Arc;
 use hashbrown::{HashMap, HashSet};
 
 use super::Shell;
-use crate::broker::engine::action::RequestId;
+use crate::broker::engine::request::RequestId;
 use crate::broker::engine::scan::Scan;
 use crate::remoting::{Charge, Connection, ConnectionId, ReadPermit, ReplySlot};
 

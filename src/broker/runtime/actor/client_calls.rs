@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::{Inbound, Shell};
 use crate::broker::clients::handler::broker_to_client::progress_of;
-use crate::broker::engine::action::RequestId;
 use crate::broker::engine::event::Event;
+use crate::broker::engine::request::RequestId;
 use crate::broker::error::Error;
 use crate::broker::send::handler::reply::Reply;
 use crate::env::{TaskKind, mailbox};

@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use super::Shell;
-use crate::broker::engine::action::{Action, ConfigFile, RequestId};
+use crate::broker::engine::action::Action;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::event::Event;
 use crate::broker::engine::machine::{Before, Host, Writing};
+use crate::broker::engine::request::RequestId;
+use crate::broker::metadata::persistence::ConfigFile;
 use crate::protocol::command::Command;
 use crate::remoting::{ConnectionId, Unbuilt};
 

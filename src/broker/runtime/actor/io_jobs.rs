@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::{Inbound, Shell};
-use crate::broker::engine::action::ConfigFile;
 use crate::broker::engine::event::Event;
 use crate::broker::engine::machine::Before;
+use crate::broker::metadata::persistence::ConfigFile;
 use crate::config::Change;
 use crate::env::mailbox::Sender;
 use crate::env::{Disk, Job};

@@ -49,10 +49,11 @@ use self::backpressure::Backpressure;
 use self::replication::INCOMING_MAX;
 use super::handle::{Control, Exit, Mail};
 use super::readers::Readers;
-use crate::broker::engine::action::{Announcement, RequestId};
+use crate::broker::engine::action::Announcement;
 use crate::broker::engine::core;
 use crate::broker::engine::event::{Event, Pulled};
 use crate::broker::engine::machine::{Input, Inputs, Machine};
+use crate::broker::engine::request::{RequestId, ok};
 use crate::broker::ha::acting_master::escape::Escaped;
 use crate::broker::ha::controller_mode::ReplicaStatus;
 use crate::broker::ha::dledger::RaftStatus;
@@ -63,7 +64,6 @@ use crate::broker::metrics::collector::Begun;
 use crate::broker::metrics::snapshot::pairs;
 use crate::broker::metrics::stages::Stages;
 use crate::broker::pull::long_poll::Pull;
-use crate::broker::requests;
 use batching::Crowd;
 pub use dledger::LocalLinks;
 use dledger::{ENVELOPES_MAX, Followed, ends_write};
@@ -446,7 +446,7 @@ impl Shell {
             }
             // Nobody waits for a message any more.
             Inbound::NothingPulled { pull, slot, .. } if !self.connections.contains_key(&pull.connection) => {
-                slot.answer(requests::ok());
+                slot.answer(ok());
                 None
             }
             Inbound::NothingPulled { pull, read, mut slot } => {

@@ -16,15 +16,15 @@ use crate::broker::engine::action::{Action, AfterAppend, AfterEscape};
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::event::DelayedUnit;
+use crate::broker::engine::internal_messages::wait_until;
+use crate::broker::engine::request::ok;
 use crate::broker::error::Error;
 use crate::broker::filter::retry::RetryFilter;
 use crate::broker::ha::Leadership;
 use crate::broker::metadata::Catalogue;
 use crate::broker::metrics::stats::{MessageKind, Stats};
-use crate::broker::requests;
 use crate::broker::retry::handler::send_back;
 use crate::broker::scheduled::Schedule;
-use crate::broker::scheduled::timer::enqueue;
 use crate::broker::send::property_limit;
 use crate::broker::transactions::Transactions;
 
@@ -139,7 +139,7 @@ fn as_timer(catalogue: &Catalogue, turn: &Turn, record: &Bytes, due: Due) -> Opt
     let original = RecordView::parse(record, BodyCrc::Trust).ok().filter(|record| record.physical_offset < expiring)?;
     let mut timer = due_message(catalogue, turn, record);
     if let Ok(message) = &mut timer {
-        enqueue::wait_until(turn, message, time);
+        wait_until(turn, message, time);
         // `copies.rs` recognises the copy by this field.
         message.prepared_transaction_offset = timers::origin(original.physical_offset);
         if message.properties.len() > properties::LENGTH_MAX {
@@ -197,7 +197,7 @@ pub(crate) fn escaped(
         }
         (AfterEscape::SendBack { to, group, topic, dead }, Ok(())) => {
             stats.given_back(turn.time.steady, &topic, &group, dead);
-            actions.push(Action::Reply { to, response: requests::ok() });
+            actions.push(Action::Reply { to, response: ok() });
         }
         (AfterEscape::SendBack { to, group, topic, dead }, Err(reason)) => {
             let error = Error::NoMasterNear { broker: turn.config.addresses.client.to_string(), reason };

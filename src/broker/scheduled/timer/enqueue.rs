@@ -1,9 +1,9 @@
 //! How a message becomes a timer (Java: `HookUtils.transformTimerMessage`).
 
 use crate::broker::engine::context::Turn;
+use crate::broker::engine::internal_messages::wait_until;
 use crate::broker::error::Error;
-use crate::protocol::ids::{Millis, QueueId};
-use crate::protocol::properties::{self, key};
+use crate::protocol::ids::Millis;
 use crate::protocol::{timer, topic_name};
 use crate::store::NewMessage;
 
@@ -37,20 +37,4 @@ pub fn hold(turn: &Turn, message: &mut NewMessage) -> Result<Option<Millis>, Err
         return Err(Error::TimerCongested { max: options.slot_max });
     }
     Ok(Some(wait_until(turn, message, time)))
-}
-
-/// Moves a message to the timer topic, whatever the time, and returns its slot.
-pub fn wait_until(turn: &Turn, message: &mut NewMessage, time: Millis) -> Millis {
-    let slot = timer::slot_of(time, turn.config.timers.precision_millis);
-    put_in_slot(message, slot);
-    slot
-}
-
-/// Moves a message to this slot of the timer topic.
-pub fn put_in_slot(message: &mut NewMessage, slot: Millis) {
-    let mut text = String::from_utf8_lossy(&message.properties).into_owned();
-    properties::set(&mut text, key::TIMER_OUT_MS, itoa::Buffer::new().format(slot.0));
-    properties::set(&mut text, key::REAL_TOPIC, &message.topic);
-    properties::set(&mut text, key::REAL_QUEUE_ID, itoa::Buffer::new().format(message.queue.0));
-    (message.topic, message.queue, message.properties) = (topic_name::WHEEL_TIMER.into(), QueueId(0), text.into());
 }

@@ -13,9 +13,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::broker::engine::action::{Action, RequestId};
+use crate::broker::engine::action::Action;
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
+use crate::broker::engine::request::RequestId;
 use crate::broker::metadata::Catalogue;
 use crate::broker::metrics::stats::MessageKind;
 use crate::broker::requests::check_needs;

@@ -17,9 +17,10 @@ use smallvec::{SmallVec, smallvec};
 
 use super::result::{Receipt, Whereabouts};
 use crate::broker::clients::Clients;
-use crate::broker::engine::action::{Action, AfterAppend, RequestId};
+use crate::broker::engine::action::{Action, AfterAppend};
 use crate::broker::engine::context::Turn;
-use crate::broker::engine::core::{Client, Core};
+use crate::broker::engine::core::Core;
+use crate::broker::engine::request::{Client, RequestId};
 use crate::broker::error::Error;
 use crate::broker::metadata::Catalogue;
 use crate::broker::metadata::topics::NewTopic;

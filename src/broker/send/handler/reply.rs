@@ -13,9 +13,9 @@ use bytes::Bytes;
 use smallvec::smallvec;
 
 use crate::broker::clients::Clients;
-use crate::broker::engine::action::{Action, AfterAppend, RequestId};
+use crate::broker::engine::action::{Action, AfterAppend};
 use crate::broker::engine::context::Turn;
-use crate::broker::engine::core::{Client, Core};
+use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::ha::Leadership;
 use crate::broker::metrics::stats::{MessageKind, Stats};
@@ -33,7 +33,7 @@ use crate::remoting::ConnectionId;
 use crate::store::{Append, Appended, NewMessage};
 
 use super::{message_kind, sys_flag_of};
-use crate::broker::requests::ok;
+use crate::broker::engine::request::{Client, RequestId, ok};
 
 /// A reply that is on its way to the asker, or has been.
 #[derive(Debug)]

@@ -1,8 +1,8 @@
 //! A commit or rollback stays in force in whatever state it arrives, and repeating it changes nothing.
 
 use super::{COMMIT, Half, ROLLBACK, ROUND, asked, end, prepare, resume, word};
-use crate::broker::engine::action::RequestId;
 use crate::broker::engine::event::Event;
+use crate::broker::engine::request::RequestId;
 use crate::broker::testing::messages::{bench, bodies, expire_first_file};
 use crate::broker::testing::{Bench, client};
 use crate::protocol::codes::response::ILLEGAL_OPERATION;

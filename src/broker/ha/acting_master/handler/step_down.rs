@@ -8,9 +8,9 @@
 use crate::broker::engine::action::Action;
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
+use crate::broker::engine::request::ok;
 use crate::broker::error::Error;
 use crate::broker::ha::Leadership;
-use crate::broker::responses::ok;
 use crate::protocol::command::Command;
 use crate::protocol::ids::Moment;
 

@@ -5,10 +5,11 @@
 
 use std::collections::VecDeque;
 
-use crate::broker::engine::action::{Action, RequestId};
+use crate::broker::engine::action::Action;
 use crate::broker::engine::consumption::Consumption;
 use crate::broker::engine::context::Turn;
-use crate::broker::engine::core::{Client, Core};
+use crate::broker::engine::core::Core;
+use crate::broker::engine::request::{Client, RequestId};
 use crate::broker::error::Error;
 use crate::broker::ha::Leadership;
 use crate::protocol::command::Command;

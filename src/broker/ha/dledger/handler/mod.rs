@@ -7,11 +7,11 @@ pub(crate) mod shutdown;
 
 use smallvec::smallvec;
 
-use super::metadata_record::system_message;
 use super::{MARKER_TOPIC, Member, PENDING_MAX, RaftStatus};
 use crate::broker::engine::action::{Action, AfterAppend};
 use crate::broker::engine::context::{Turn, first_role};
 use crate::broker::engine::core::Core;
+use crate::broker::engine::internal_messages::system_message;
 use crate::broker::error::Error;
 use crate::broker::ha::Leadership;
 use crate::broker::ha::acting_master::resume_delays;
@@ -28,12 +28,6 @@ use crate::quorum::{Effect, Extent};
 use crate::raft::Event;
 use crate::replication::progress::{Replica, SessionId};
 use crate::store::{Append, AppendError, Appended};
-
-/// The id of a member that does not lead (Java: `DLedgerRoleChangeHandler`).
-#[must_use]
-pub fn follower_id(member: MemberId) -> BrokerId {
-    BrokerId(i64::from(member.0) + 1)
-}
 
 pub(in crate::broker) fn member_of(replica: Replica) -> Option<MemberId> {
     let Replica::Broker(BrokerId(id)) = replica else { return None };

@@ -3,6 +3,7 @@
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::context::Turn;
+use crate::broker::engine::request::{ok, ok_json};
 use crate::broker::error::Error;
 use crate::broker::ha::Leadership;
 use crate::broker::ha::acting_master::handler::follow_master;
@@ -15,8 +16,6 @@ use crate::protocol::command::Command;
 use crate::protocol::ha::Epoch;
 use crate::protocol::headers::broker_admin::{EpochCacheResponse, ExchangeHaInfo, ResetMasterFlushOffsetRequest};
 use crate::protocol::ids::PhysicalOffset;
-
-use crate::broker::requests::{ok, ok_json};
 
 impl Leadership {
     /// Where this master is.

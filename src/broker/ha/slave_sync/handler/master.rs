@@ -1,13 +1,13 @@
 //! The tables that are not in the log, on their way to slaves of ours: who has which, and who waits for that.
 
-use crate::broker::engine::action::{Action, RequestId};
+use crate::broker::engine::action::Action;
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::responses::slave_sync_waiters::Revisions;
 use crate::protocol::command::Command;
 use crate::protocol::headers::slave::{WatchTablesRequest, WatchTablesResponse};
 
-use crate::broker::requests::ok;
+use crate::broker::engine::request::{RequestId, ok};
 
 /// The longest a watch may wait.
 const WATCH_MILLIS_MAX: i64 = 30_000;

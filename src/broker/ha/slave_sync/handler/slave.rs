@@ -1,6 +1,6 @@
 //! A master's table becomes the slave's.
 
-use crate::broker::engine::action::{Action, ConfigFile};
+use crate::broker::engine::action::Action;
 use crate::broker::engine::core::Core;
 use crate::broker::ha::Leadership;
 use crate::broker::metadata::Catalogue;
@@ -8,6 +8,7 @@ use crate::broker::metadata::table::Table as _;
 use crate::protocol::ids::Millis;
 
 use crate::broker::ha::slave_sync::Fetched;
+use crate::broker::metadata::persistence::ConfigFile;
 
 impl Core {
     /// Takes a table of the master over. Nothing happens when this broker has become a master meanwhile.

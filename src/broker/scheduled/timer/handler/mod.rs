@@ -4,12 +4,11 @@ pub(crate) mod dequeue;
 pub mod recall;
 
 use crate::broker::engine::context::Turn;
+use crate::broker::engine::request::{ok, ok_json};
 use crate::broker::metadata::Catalogue;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::timer::{TimerCheckpoint, TimerCount, TimerMetrics};
 use crate::protocol::command::Command;
-
-use crate::broker::requests::{ok, ok_json};
 
 /// Lower than any version of a broker that has timer messages: its state version is 0, or more with a controller.
 const UNVERSIONED: DataVersion = DataVersion { counter: 0, state_version: -1, timestamp: 0 };

@@ -12,18 +12,19 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smallvec::smallvec;
 
-use crate::broker::engine::action::{Action, AfterAppend, RequestId};
+use crate::broker::engine::action::{Action, AfterAppend};
 use crate::broker::engine::context::Turn;
-use crate::broker::engine::core::{Client, Core};
+use crate::broker::engine::core::Core;
 use crate::broker::engine::event::Event;
+use crate::broker::engine::internal_messages::put_in_slot;
+use crate::broker::engine::request::{Client, RequestId, ok};
 use crate::broker::engine::scan::Scan;
 use crate::broker::error::Error;
 use crate::broker::metadata::Catalogue;
-use crate::broker::requests::{check_needs, ok};
+use crate::broker::requests::check_needs;
 use crate::broker::responses::handler::answer_repetition;
 use crate::broker::responses::waiters::Goal;
 use crate::broker::responses::{After, Answer};
-use crate::broker::scheduled::timer::enqueue;
 use crate::broker::scheduled::timer::recent_recalls::Recent;
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
@@ -193,7 +194,7 @@ impl Recall {
             properties: properties.into(),
             body: Bytes::from_static(b"0"),
         };
-        enqueue::put_in_slot(&mut message, self.slot());
+        put_in_slot(&mut message, self.slot());
         message
     }
 

@@ -4,7 +4,7 @@ mod recall;
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::event::Event;
-use crate::broker::ha::dledger::metadata_record::system_message;
+use crate::broker::engine::internal_messages::system_message;
 use crate::broker::ha::member_group::Members;
 use crate::broker::scheduled::timer::handler::dequeue::timers_told;
 use crate::broker::testing::{Bench, START, command};

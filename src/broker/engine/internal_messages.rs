@@ -1,0 +1,50 @@
+//! Messages that the broker writes or reroutes on its own behalf, shared by several features.
+
+use std::net::SocketAddr;
+
+use bytes::Bytes;
+
+use crate::broker::engine::context::Turn;
+use crate::protocol::ids::{Millis, PhysicalOffset, QueueId};
+use crate::protocol::properties::key;
+use crate::protocol::{properties, timer, topic_name};
+use crate::store::NewMessage;
+
+/// A message that a member writes for its group.
+pub(in crate::broker) fn system_message(
+    topic: &'static str,
+    now: Millis,
+    host: SocketAddr,
+    properties: String,
+    body: Bytes,
+) -> NewMessage {
+    NewMessage {
+        topic: topic.into(),
+        queue: QueueId(0),
+        flag: 0,
+        sys_flag: 0,
+        born: now,
+        born_host: host,
+        store_host: host,
+        reconsume_times: 0,
+        prepared_transaction_offset: PhysicalOffset(0),
+        properties: properties.into(),
+        body,
+    }
+}
+
+/// Moves a message to the timer topic, whatever the time, and returns its slot.
+pub fn wait_until(turn: &Turn, message: &mut NewMessage, time: Millis) -> Millis {
+    let slot = timer::slot_of(time, turn.config.timers.precision_millis);
+    put_in_slot(message, slot);
+    slot
+}
+
+/// Moves a message to this slot of the timer topic.
+pub fn put_in_slot(message: &mut NewMessage, slot: Millis) {
+    let mut text = String::from_utf8_lossy(&message.properties).into_owned();
+    properties::set(&mut text, key::TIMER_OUT_MS, itoa::Buffer::new().format(slot.0));
+    properties::set(&mut text, key::REAL_TOPIC, &message.topic);
+    properties::set(&mut text, key::REAL_QUEUE_ID, itoa::Buffer::new().format(message.queue.0));
+    (message.topic, message.queue, message.properties) = (topic_name::WHEEL_TIMER.into(), QueueId(0), text.into());
+}
