@@ -45,7 +45,7 @@ use crate::broker::metadata::broker_config_file::ConfigFileWrites;
 use crate::broker::metadata::creation_latency::Creations;
 use crate::broker::metadata::destination::NewTombstones;
 use crate::broker::metadata::groups::Groups;
-use crate::broker::metadata::handler::tombstone;
+use crate::broker::metadata::handler::{record_creation_latency, tombstone};
 use crate::broker::metadata::persistence::{ConfigFile, Persistence};
 use crate::broker::metadata::topics::Topics;
 use crate::broker::metadata::uncommitted::Tables;
@@ -264,7 +264,7 @@ impl Core {
             Event::Stopping => self.stopping(now, actions),
         }
         write_changes(&mut self.catalogue, &self.leadership, &self.turn, now, before, actions);
-        self.catalogue.creations.answered(self.turn.time.steady, &actions[before..]);
+        record_creation_latency(&mut self.catalogue.creations, self.turn.time.steady, &actions[before..]);
     }
 
     /// The result of an append; `took` is how long the write of its batch lasted.

@@ -12,9 +12,10 @@ use std::path::PathBuf;
 
 use crate::config::Change;
 
-use crate::broker::engine::action::Action;
 use crate::broker::error::Error;
 
+use super::MetadataEffect;
+use crate::broker::engine::effects::Effects;
 use crate::broker::engine::request::{RequestId, ok};
 
 /// The writes of the file.
@@ -32,21 +33,21 @@ pub struct ConfigFileWrites {
 
 impl ConfigFileWrites {
     /// Takes the changes of one request and answers it: at once when none belongs into the file.
-    pub fn updated(&mut self, to: RequestId, changes: Vec<Change>, actions: &mut Vec<Action>) {
+    pub fn updated(&mut self, to: RequestId, changes: Vec<Change>, effects: &mut dyn Effects<MetadataEffect>) {
         for change in changes.into_iter().filter(|change| change.file.is_some()) {
             self.unsaved.retain(|known| known.key != change.key);
             self.unsaved.push(change);
         }
         if self.unsaved.is_empty() {
-            actions.push(Action::Reply { to, response: ok() });
+            effects.push(MetadataEffect::Reply { to, response: ok() });
         } else {
             self.next.push(to);
-            self.write(actions);
+            self.write(effects);
         }
     }
 
     /// A write has ended.
-    pub fn written(&mut self, result: Result<(), String>, actions: &mut Vec<Action>) {
+    pub fn written(&mut self, result: Result<(), String>, effects: &mut dyn Effects<MetadataEffect>) {
         let written = self.writing.take().unwrap_or_default();
         let response = match result {
             Ok(()) => {
@@ -59,24 +60,24 @@ impl ConfigFileWrites {
             }
         };
         let waiting = std::mem::take(&mut self.waiting);
-        actions.extend(waiting.into_iter().map(|to| Action::Reply { to, response: response.clone() }));
+        effects.extend(waiting.into_iter().map(|to| MetadataEffect::Reply { to, response: response.clone() }));
         if !self.next.is_empty() {
-            self.write(actions);
+            self.write(effects);
         }
     }
 
-    fn write(&mut self, actions: &mut Vec<Action>) {
+    fn write(&mut self, effects: &mut dyn Effects<MetadataEffect>) {
         if self.writing.is_some() {
             return;
         }
         self.waiting = std::mem::take(&mut self.next);
         let Some(path) = self.path() else {
             // What the last write took up was all there was.
-            actions.extend(self.waiting.drain(..).map(|to| Action::Reply { to, response: ok() }));
+            effects.extend(self.waiting.drain(..).map(|to| MetadataEffect::Reply { to, response: ok() }));
             return;
         };
         self.writing = Some(self.unsaved.clone());
-        actions.push(Action::RewriteConfig { path, changes: self.unsaved.clone() });
+        effects.push(MetadataEffect::RewriteConfig { path, changes: self.unsaved.clone() });
     }
 
     fn path(&self) -> Option<PathBuf> {
@@ -87,6 +88,7 @@ impl ConfigFileWrites {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::broker::engine::action::Action;
 
     fn change(key: &'static str, to: &str) -> Change {
         Change { key, from: String::new(), to: to.to_owned(), file: Some("b.conf".into()) }
@@ -112,7 +114,7 @@ mod tests {
 
     #[test]
     fn writes_do_not_overtake_each_other_and_failures_are_made_good() {
-        let (mut file, mut actions) = (ConfigFileWrites::default(), Vec::new());
+        let (mut file, mut actions) = (ConfigFileWrites::default(), Vec::<Action>::new());
         file.updated(RequestId(1), vec![change("a", "1")], &mut actions);
         file.updated(RequestId(2), vec![change("b", "1")], &mut actions);
         file.updated(RequestId(3), vec![change("a", "2")], &mut actions);

@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 
 use crate::protocol::codes::response;
+use crate::protocol::command::Command;
 use crate::protocol::ids::Moment;
 
-use crate::broker::engine::action::Action;
 use crate::broker::engine::request::RequestId;
 
 /// Upper bounds of the buckets in milliseconds; a last bucket is above them (Java: `BrokerMetricsManager`).
@@ -56,12 +56,11 @@ impl Creations {
     }
 
     /// Looks for answers to those requests.
-    pub fn answered(&mut self, now: Moment, actions: &[Action]) {
+    pub fn answered<'a>(&mut self, now: Moment, responses: impl Iterator<Item = (&'a RequestId, &'a Command)>) {
         if self.asked.is_empty() {
             return;
         }
-        for action in actions {
-            let Action::Reply { to, response } = action else { continue };
+        for (to, response) in responses {
             if let Some((creation, since)) = self.asked.remove(to) {
                 let times = self.times.entry((creation, response.code == response::SUCCESS)).or_default();
                 times.add(now.since(since).max(0).unsigned_abs());

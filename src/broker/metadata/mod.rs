@@ -25,11 +25,17 @@ pub mod topics;
 pub mod uncommitted;
 pub mod undo_log;
 
+use std::path::PathBuf;
+
 use creation_latency::Creations;
 use destination::NewTombstones;
 use groups::Groups;
 use topics::Topics;
 use uncommitted::Tables;
+
+use crate::broker::engine::request::RequestId;
+use crate::config::Change;
+use crate::protocol::command::Command;
 
 /// Topics, groups and their changes.
 #[derive(Debug)]
@@ -44,4 +50,23 @@ pub struct Catalogue {
     pub creations: Creations,
     /// Deletions of topics on their way through the log.
     pub tombstones: NewTombstones,
+}
+
+/// What the writers of the metadata and configuration files ask the broker to do.
+#[derive(Debug)]
+pub enum MetadataEffect {
+    /// Respond to a request.
+    Reply {
+        /// The request.
+        to: RequestId,
+        /// Its response.
+        response: Command,
+    },
+    /// Write changed keys to the broker's properties file.
+    RewriteConfig {
+        /// The file.
+        path: PathBuf,
+        /// The changed keys.
+        changes: Vec<Change>,
+    },
 }

@@ -9,7 +9,8 @@ use crate::config::{Broker, StoreOptions};
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Moment, millis};
 
-use crate::broker::engine::action::Action;
+use super::MetadataEffect;
+use crate::broker::engine::effects::Effects;
 use crate::broker::engine::request::RequestId;
 use crate::broker::error::Error;
 
@@ -87,7 +88,13 @@ impl Persistence {
     }
 
     /// A write has ended.
-    pub fn persisted(&mut self, now: Moment, file: ConfigFile, result: Result<(), String>, actions: &mut Vec<Action>) {
+    pub fn persisted(
+        &mut self,
+        now: Moment,
+        file: ConfigFile,
+        result: Result<(), String>,
+        effects: &mut dyn Effects<MetadataEffect>,
+    ) {
         let writing = self.files.entry(file).or_default();
         writing.busy = false;
         let waiting = std::mem::take(&mut writing.waiting);
@@ -96,9 +103,10 @@ impl Persistence {
             writing.again = true;
             self.retry_at = Some(now.plus(RETRY_MILLIS));
             let error = Error::Failed { reason: format!("{} not written: {reason}", file.file_name()) };
-            actions.extend(waiting.into_iter().map(|(to, _)| Action::Reply { to, response: error.to_response() }));
+            effects
+                .extend(waiting.into_iter().map(|(to, _)| MetadataEffect::Reply { to, response: error.to_response() }));
         } else {
-            actions.extend(waiting.into_iter().map(|(to, response)| Action::Reply { to, response }));
+            effects.extend(waiting.into_iter().map(|(to, response)| MetadataEffect::Reply { to, response }));
         }
     }
 

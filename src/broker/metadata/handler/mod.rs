@@ -5,3 +5,26 @@ pub(crate) mod load;
 pub(crate) mod save;
 pub(crate) mod tombstone;
 pub(crate) mod topics;
+
+use super::MetadataEffect;
+use super::creation_latency::Creations;
+use crate::broker::engine::action::Action;
+use crate::protocol::ids::Moment;
+
+impl From<MetadataEffect> for Action {
+    fn from(effect: MetadataEffect) -> Action {
+        match effect {
+            MetadataEffect::Reply { to, response } => Action::Reply { to, response },
+            MetadataEffect::RewriteConfig { path, changes } => Action::RewriteConfig { path, changes },
+        }
+    }
+}
+
+/// Records the latency of the topic and group creations that these actions respond to.
+pub(crate) fn record_creation_latency(creations: &mut Creations, now: Moment, actions: &[Action]) {
+    let responses = actions.iter().filter_map(|action| match action {
+        Action::Reply { to, response } => Some((to, response)),
+        _ => None,
+    });
+    creations.answered(now, responses);
+}
