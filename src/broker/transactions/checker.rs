@@ -4,14 +4,15 @@
 
 use std::collections::VecDeque;
 
+use super::TransactionEffect;
 use super::reader::{DueHalves, Fate, Place, Stored, Wanted};
 use super::recently_ended::Ended;
 use super::records;
 use super::records::{Given, Pending};
 use super::table::Half;
 use super::{Destination, Duty, Step, Transactions, Written};
-use crate::broker::engine::action::{Action, AfterEscape};
 use crate::broker::engine::context::Turn;
+use crate::broker::engine::effects::Effects;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Moment, PhysicalOffset, QueueOffset};
 use crate::protocol::properties::key;
@@ -83,7 +84,7 @@ impl Rounds {
 }
 
 impl Transactions {
-    pub(super) fn go_round(&mut self, turn: &Turn, actions: &mut Vec<Action>) {
+    pub(super) fn go_round(&mut self, turn: &Turn, effects: &mut dyn Effects<TransactionEffect>) {
         if self.table.is_empty() {
             return;
         }
@@ -124,7 +125,7 @@ impl Transactions {
             return self.rounds.finish(turn);
         }
         self.rounds.awaited += 1;
-        actions.push(self.read(Wanted::Due(places)));
+        effects.push(self.read(Wanted::Due(places)));
     }
 
     /// The round takes no further step, and the next one is a whole interval away.
@@ -157,7 +158,7 @@ impl Transactions {
         turn: &Turn,
         halves: Result<DueHalves, String>,
         destination: Destination<'_>,
-        actions: &mut Vec<Action>,
+        effects: &mut dyn Effects<TransactionEffect>,
     ) {
         self.rounds.awaited -= 1;
         let halves = match halves {
@@ -191,10 +192,10 @@ impl Transactions {
                 Some(Err(_)) => return self.rounds.finish(turn),
             };
             match (self.duty, stored) {
-                (Duty::Acts, Some(stored)) => self.hand_over(turn, stored, actions),
+                (Duty::Acts, Some(stored)) => self.hand_over(turn, stored, effects),
                 (Duty::Acts, None) => self.forget(offset),
                 (_, Some(stored)) if !is_rescue && room == 0 => self.ask_in_place(turn, stored),
-                (_, stored) => self.renew(turn, offset, stored, actions),
+                (_, stored) => self.renew(turn, offset, stored, effects),
             }
         }
     }
@@ -210,11 +211,17 @@ impl Transactions {
     }
 
     /// Copies a half message or gives it up; of one that is not `stored` only the operation is left to write.
-    fn renew(&mut self, turn: &Turn, offset: QueueOffset, stored: Option<Stored>, actions: &mut Vec<Action>) {
+    fn renew(
+        &mut self,
+        turn: &Turn,
+        offset: QueueOffset,
+        stored: Option<Stored>,
+        effects: &mut dyn Effects<TransactionEffect>,
+    ) {
         // It may have ended while it was read.
         let ends @ Some(_) = self.table.remove(offset) else { return };
         let Some(Stored { message, fingerprint, .. }) = stored else {
-            return self.write(turn, None, Written::of_broker(ends, Step::Mark), actions);
+            return self.write(turn, None, Written::of_broker(ends, Step::Mark), effects);
         };
         let checks: i32 = records::property(&message, key::TRANSACTION_CHECK_TIMES).parse().unwrap_or(0);
         let asks = !self.rounds.running.is_some_and(|round| round.is_rescue) && !is_immune(turn, &message);
@@ -228,7 +235,7 @@ impl Transactions {
                     ends,
                     Step::GiveUp(Ended { half: offset, fingerprint: Some(fingerprint), fate: Fate::GivenUp }),
                 ),
-                actions,
+                effects,
             );
         }
         let copy = self.forms.copy(turn, message, checks + i32::from(asks));
@@ -236,7 +243,7 @@ impl Transactions {
             turn,
             Some(copy.clone()),
             Written::of_broker(ends, Step::Copy { copy: Box::new(copy), fingerprint, asks }),
-            actions,
+            effects,
         );
     }
 
@@ -257,14 +264,13 @@ impl Transactions {
     }
 
     /// Another master stores it as a new transaction, and asks.
-    fn hand_over(&mut self, turn: &Turn, stored: Stored, actions: &mut Vec<Action>) {
+    fn hand_over(&mut self, turn: &Turn, stored: Stored, effects: &mut dyn Effects<TransactionEffect>) {
         if self.table.get(stored.offset).is_none() {
             return;
         }
         let message = Box::new(Pending::of(turn, stored.message).message);
-        let then = AfterEscape::Half { generation: self.generation, offset: stored.offset };
         self.rounds.awaited += 1;
-        actions.push(Action::Escape { queues: message.queue.0.saturating_add(1), message, then });
+        effects.push(TransactionEffect::Escape { message, generation: self.generation, offset: stored.offset });
     }
 
     /// Another master has a half message, or it stays for the next round.

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use super::TransactionEffect;
 use super::reader::{Fate, Place, Stored, Wanted};
 use super::recently_ended::Ended;
 use super::records::{Fingerprint, Given, Pending};
 use super::table::Half;
 use super::{Destination, Duty, Step, Transactions, Written};
-use crate::broker::engine::action::Action;
 use crate::broker::engine::context::Turn;
+use crate::broker::engine::effects::Effects;
 use crate::broker::engine::request::RequestId;
 use crate::broker::error::Error;
 use crate::protocol::ids::{PhysicalOffset, QueueOffset};
@@ -81,15 +82,15 @@ impl Transactions {
         turn: &Turn,
         request: Request,
         destination: Destination<'_>,
-        actions: &mut Vec<Action>,
+        effects: &mut dyn Effects<TransactionEffect>,
     ) -> Result<(), Error> {
         let open = request.end.as_ref().and_then(|end| self.open_at(end.offset, request.physical));
         let kept = open.and_then(|offset| self.table.take_kept(offset));
         if let (Some(end), Some(half)) = (&request.end, kept) {
             check_end(turn, end, &half)?;
-            self.end(turn, (&request, end), *half, (open, None), destination, actions)?;
+            self.end(turn, (&request, end), *half, (open, None), destination, effects)?;
         } else {
-            actions.push(self.read_named(request));
+            effects.push(self.read_named(request));
         }
         Ok(())
     }
@@ -98,28 +99,28 @@ impl Transactions {
         self.table.get(offset).filter(|half| half.physical == physical).map(|half| half.offset)
     }
 
-    fn read_named(&self, request: Request) -> Action {
+    fn read_named(&self, request: Request) -> TransactionEffect {
         let open = request.end.as_ref().and_then(|end| self.table.get(end.offset));
         let place =
             Place { physical: request.physical, with_fate: open.is_none_or(|half| half.is_inherited && half.is_copy) };
         self.read(Wanted::Named(Box::new(request), place))
     }
 
-    pub(super) fn park(&mut self, request: Request, actions: &mut Vec<Action>) {
+    pub(super) fn park(&mut self, request: Request, effects: &mut dyn Effects<TransactionEffect>) {
         if self.parked.len() < PARKED_MAX {
             return self.parked.push(request);
         }
         let reason = "the broker still reads its open transactions, and will ask the producer group".to_owned();
-        actions.push(Action::Reply { to: request.to, response: Error::Busy { reason }.to_response() });
+        effects.push(TransactionEffect::Reply { to: request.to, response: Error::Busy { reason }.to_response() });
     }
 
-    pub(super) fn release_parked(&mut self, turn: &Turn, actions: &mut Vec<Action>) {
+    pub(super) fn release_parked(&mut self, turn: &Turn, effects: &mut dyn Effects<TransactionEffect>) {
         for request in std::mem::take(&mut self.parked) {
-            actions.push(if self.duty == Duty::Leads {
+            effects.push(if self.duty == Duty::Leads {
                 self.read_named(request)
             } else {
                 let error = Error::SlaveDoesNotSettle { broker: turn.identity.name.clone() };
-                Action::Reply { to: request.to, response: error.to_response() }
+                TransactionEffect::Reply { to: request.to, response: error.to_response() }
             });
         }
     }
@@ -131,10 +132,10 @@ impl Transactions {
         request: Request,
         stored: Result<Option<Box<Stored>>, String>,
         destination: Destination<'_>,
-        actions: &mut Vec<Action>,
+        effects: &mut dyn Effects<TransactionEffect>,
     ) -> Option<Request> {
         let outcome = match stored {
-            Ok(Some(stored)) => self.decide(turn, &request, *stored, destination, actions),
+            Ok(Some(stored)) => self.decide(turn, &request, *stored, destination, effects),
             Ok(None) => {
                 Err(wrong(&format!("Find prepared transaction message failed, none is at {}", request.physical)))
             }
@@ -144,10 +145,10 @@ impl Transactions {
             Ok(Effect::Appends) => {}
             Ok(Effect::Repeats) if self.recent.are_written() => return Some(request),
             // The append of the first decision may still fail.
-            Ok(Effect::Repeats) => self.park(request, actions),
+            Ok(Effect::Repeats) => self.park(request, effects),
             Err(error) => {
                 tracing::debug!(broker = %turn.identity, at = %request.physical, %error, "word on a transaction refused");
-                actions.push(Action::Reply { to: request.to, response: error.to_response() });
+                effects.push(TransactionEffect::Reply { to: request.to, response: error.to_response() });
             }
         }
         None
@@ -159,7 +160,7 @@ impl Transactions {
         request: &Request,
         stored: Stored,
         destination: Destination<'_>,
-        actions: &mut Vec<Action>,
+        effects: &mut dyn Effects<TransactionEffect>,
     ) -> Result<Effect, Error> {
         let Stored { offset, message, fingerprint, fate } = stored;
         let named = (*message.topic == *topic_name::TRANSACTION_HALF).then_some(offset);
@@ -181,7 +182,7 @@ impl Transactions {
             let copy = self.forms.copy(turn, message, 0);
             let step = Step::Copy { copy: Box::new(copy.clone()), fingerprint, asks: false };
             let ends = open.and_then(|offset| self.table.remove(offset));
-            self.write(turn, Some(copy), request.written(ends, step), actions);
+            self.write(turn, Some(copy), request.written(ends, step), effects);
             return Ok(Effect::Appends);
         };
         if named != Some(end.offset) {
@@ -190,7 +191,7 @@ impl Transactions {
         let half = Pending::of(turn, message);
         check_end(turn, end, &half)?;
         if is_undecided {
-            self.end(turn, (request, end), half, (open, Some(fingerprint)), destination, actions)?;
+            self.end(turn, (request, end), half, (open, Some(fingerprint)), destination, effects)?;
             return Ok(Effect::Appends);
         }
         let agrees = (end.decision == Decision::Commit) == (fate == Fate::Committed);
@@ -205,7 +206,7 @@ impl Transactions {
         mut half: Pending,
         (open, fingerprint): (Option<QueueOffset>, Option<Fingerprint>),
         destination: Destination<'_>,
-        actions: &mut Vec<Action>,
+        effects: &mut dyn Effects<TransactionEffect>,
     ) -> Result<(), Error> {
         if end.decision == Decision::Commit {
             let message = &mut half.message;
@@ -220,7 +221,7 @@ impl Transactions {
                 (Some(half.committed(request.physical)), step)
             }
         };
-        self.write(turn, message, request.written(ends, step), actions);
+        self.write(turn, message, request.written(ends, step), effects);
         Ok(())
     }
 }

@@ -1,6 +1,6 @@
 //! END_TRANSACTION (37) and RESUME_CHECK_HALF_MESSAGE (323), and what transactions need of the other parts of a broker.
 
-use crate::broker::engine::action::Action;
+use crate::broker::engine::action::{Action, AfterAppend, AfterEscape};
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
@@ -19,6 +19,7 @@ use crate::protocol::{message_id, sys_flag};
 use crate::quorum::Member;
 use crate::store::Appended;
 
+use super::TransactionEffect;
 use crate::broker::engine::request::{RequestId, ok};
 use crate::broker::requests::Outcome;
 
@@ -152,6 +153,22 @@ pub(in crate::broker) fn upkeep(core: &mut Core, actions: &mut Vec<Action>) {
             // No pull ever comes to follow an operator's reset.
             consumption.offsets.take_reset(topic, GROUP, QueueId(0));
             consumption.offsets.commit(turn.time.wall, topic, GROUP, QueueId(0), offset);
+        }
+    }
+}
+
+impl From<TransactionEffect> for Action {
+    fn from(effect: TransactionEffect) -> Action {
+        match effect {
+            TransactionEffect::Reply { to, response } => Action::Reply { to, response },
+            TransactionEffect::Scan(scan) => Action::Scan(scan),
+            TransactionEffect::Append { messages, written } => {
+                Action::Append { messages, then: AfterAppend::Transaction(written) }
+            }
+            TransactionEffect::Escape { message, generation, offset } => {
+                let queues = message.queue.0.saturating_add(1);
+                Action::Escape { message, queues, then: AfterEscape::Half { generation, offset } }
+            }
         }
     }
 }

@@ -32,11 +32,13 @@ pub(crate) mod tests;
 
 use std::sync::Arc;
 
-use crate::broker::engine::action::{Action, AfterAppend};
 use crate::broker::engine::context::Turn;
+use crate::broker::engine::effects::Effects;
 use crate::broker::engine::request::RequestId;
+use crate::broker::engine::scan::Scan;
 use crate::broker::error::Error;
-use crate::protocol::ids::{Millis, Moment, PhysicalOffset, QueueId};
+use crate::protocol::command::Command;
+use crate::protocol::ids::{Millis, Moment, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::properties::key;
 use crate::store::{Append, Appended, NewMessage};
 
@@ -195,7 +197,13 @@ impl Transactions {
     }
 
     /// Appends a message, if there is one, and behind it the operation of the half message that it ends.
-    fn write(&mut self, turn: &Turn, message: Option<NewMessage>, written: Written, actions: &mut Vec<Action>) {
+    fn write(
+        &mut self,
+        turn: &Turn,
+        message: Option<NewMessage>,
+        written: Written,
+        effects: &mut dyn Effects<TransactionEffect>,
+    ) {
         let open = written.ends.as_ref().map(|half| half.offset);
         let operation = match written.step {
             // The transaction may have been given up, now or earlier. Only the rollback keeps a late commit or a resume from reviving it.
@@ -213,7 +221,7 @@ impl Transactions {
             (message, operation) => message.or(operation).into_iter().collect(),
         };
         let messages = Append { messages };
-        actions.push(Action::Append { messages, then: AfterAppend::Transaction(Box::new(written)) });
+        effects.push(TransactionEffect::Append { messages, written: Box::new(written) });
     }
 
     /// An append has ended; without a place it has failed, and its transaction is open as before.
@@ -243,16 +251,22 @@ impl Transactions {
     }
 
     /// What time and a change of the duty bring. `saved` gives the offsets of [`GROUP`].
-    pub fn upkeep(&mut self, turn: &Turn, duty: Duty, saved: impl FnOnce() -> Positions, actions: &mut Vec<Action>) {
+    pub fn upkeep(
+        &mut self,
+        turn: &Turn,
+        duty: Duty,
+        saved: impl FnOnce() -> Positions,
+        effects: &mut dyn Effects<TransactionEffect>,
+    ) {
         if duty != self.duty {
             self.take_up(turn, duty);
         }
         if self.replay.is_some() {
-            self.go_on_replaying(turn, saved, actions);
+            self.go_on_replaying(turn, saved, effects);
         }
         if self.replay.is_none() {
-            self.release_parked(turn, actions);
-            self.go_round(turn, actions);
+            self.release_parked(turn, effects);
+            self.go_round(turn, effects);
         }
     }
 
@@ -276,15 +290,15 @@ impl Transactions {
         turn: &Turn,
         found: Found,
         destination: Destination<'_>,
-        actions: &mut Vec<Action>,
+        effects: &mut dyn Effects<TransactionEffect>,
     ) -> Option<Request> {
         let is_current = found.generation == self.generation;
         match found.what {
-            reader::What::Named(request, _) if !is_current || !self.is_complete() => self.park(*request, actions),
-            reader::What::Named(request, half) => return self.named_read(turn, *request, half, destination, actions),
+            reader::What::Named(request, _) if !is_current || !self.is_complete() => self.park(*request, effects),
+            reader::What::Named(request, half) => return self.named_read(turn, *request, half, destination, effects),
             _ if !is_current => {}
-            reader::What::Log(piece) => self.replayed(turn, piece, actions),
-            reader::What::Due(halves) => self.due_read(turn, halves, destination, actions),
+            reader::What::Log(piece) => self.replayed(turn, piece, effects),
+            reader::What::Due(halves) => self.due_read(turn, halves, destination, effects),
         }
         None
     }
@@ -323,4 +337,34 @@ pub type Destination<'a> = &'a dyn Fn(&str, QueueId, PhysicalOffset) -> Result<O
 /// How long rounds leave a new half message alone. A longer immunity only keeps them from asking.
 fn quiet_millis(turn: &Turn, immunity: Option<i64>) -> i64 {
     turn.config.transactions.timeout_millis.min(immunity.unwrap_or(i64::MAX))
+}
+
+/// What the transaction state asks the broker to do.
+#[derive(Debug)]
+pub enum TransactionEffect {
+    /// Respond to a request.
+    Reply {
+        /// The request.
+        to: RequestId,
+        /// Its response.
+        response: Command,
+    },
+    /// Read the store outside the turn.
+    Scan(Arc<dyn Scan>),
+    /// Append records to the commit log. The result goes to [`Transactions::written`].
+    Append {
+        /// The records.
+        messages: Append,
+        /// What they are for.
+        written: Box<Written>,
+    },
+    /// Hand an open transaction to another master.
+    Escape {
+        /// The half message.
+        message: Box<NewMessage>,
+        /// The generation of the transaction state, so that a late result can be ignored.
+        generation: u64,
+        /// The queue offset of the half message.
+        offset: QueueOffset,
+    },
 }

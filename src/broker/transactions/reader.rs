@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use super::TransactionEffect;
 use super::Transactions;
 use super::end_transaction::Request;
 use super::records::Fingerprint;
 use super::replay::{self, Piece, Start};
-use crate::broker::engine::action::Action;
 use crate::broker::engine::event::Event;
 use crate::broker::engine::scan::Scan;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueOffset};
@@ -76,8 +76,8 @@ struct Read {
 }
 
 impl Transactions {
-    pub(super) fn read(&self, wanted: Wanted) -> Action {
-        Action::Scan(Arc::new(Read { generation: self.generation, wanted }))
+    pub(super) fn read(&self, wanted: Wanted) -> TransactionEffect {
+        TransactionEffect::Scan(Arc::new(Read { generation: self.generation, wanted }))
     }
 }
 

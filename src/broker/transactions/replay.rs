@@ -4,13 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::TransactionEffect;
 use super::reader::Wanted;
 use super::records;
 use super::records::{Fingerprint, Given, QUEUE};
 use super::table::Half;
 use super::{Duty, Positions, Step, Transactions, Written};
-use crate::broker::engine::action::Action;
 use crate::broker::engine::context::Turn;
+use crate::broker::engine::effects::Effects;
 use crate::protocol::ids::{Millis, Moment, PhysicalOffset, QueueOffset};
 use crate::protocol::properties::key;
 use crate::protocol::record::RecordView;
@@ -87,7 +88,7 @@ impl Transactions {
         &mut self,
         turn: &Turn,
         saved: impl FnOnce() -> Positions,
-        actions: &mut Vec<Action>,
+        effects: &mut dyn Effects<TransactionEffect>,
     ) {
         let Some(replay) = self.replay.as_mut().filter(|replay| replay.end <= turn.view.dispatched()) else { return };
         if replay.next.is_none() {
@@ -110,11 +111,16 @@ impl Transactions {
         }
         if let Some((start, _)) = replay.next.zip(replay.due.take_if(|due| *due <= turn.time.steady)) {
             let wanted = Wanted::Log(start, replay.end);
-            actions.push(self.read(wanted));
+            effects.push(self.read(wanted));
         }
     }
 
-    pub(super) fn replayed(&mut self, turn: &Turn, piece: Result<Piece, String>, actions: &mut Vec<Action>) {
+    pub(super) fn replayed(
+        &mut self,
+        turn: &Turn,
+        piece: Result<Piece, String>,
+        effects: &mut dyn Effects<TransactionEffect>,
+    ) {
         let Some(mut replay) = self.replay.take() else { return };
         match piece {
             Ok(Piece { facts, next }) => {
@@ -122,7 +128,7 @@ impl Transactions {
                     self.learn(turn, &mut replay, fact);
                 }
                 if next >= replay.end {
-                    return self.finish_replay(turn, replay, actions);
+                    return self.finish_replay(turn, replay, effects);
                 }
                 (replay.next, replay.due) = (Some(Start::Log(next)), Some(turn.time.steady));
             }
@@ -176,13 +182,13 @@ impl Transactions {
         });
     }
 
-    fn finish_replay(&mut self, turn: &Turn, replay: Replay, actions: &mut Vec<Action>) {
+    fn finish_replay(&mut self, turn: &Turn, replay: Replay, effects: &mut dyn Effects<TransactionEffect>) {
         tracing::info!(broker = %turn.identity, open = self.table.len(), "transactions taken over");
         if self.duty == Duty::Leads {
             let unmarked: Vec<_> = replay.unmarked.into_iter().collect();
             for halves in unmarked.chunks(MARKS_MAX) {
                 let operation = self.forms.operation(turn, halves);
-                self.write(turn, Some(operation), Written::of_broker(None, Step::Mark), actions);
+                self.write(turn, Some(operation), Written::of_broker(None, Step::Mark), effects);
             }
         }
     }
