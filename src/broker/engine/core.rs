@@ -214,7 +214,7 @@ impl Core {
             Event::Closed(connection) => self.connection_closed(connection, actions),
             Event::Relieved(connection) => self.pops.relieved(connection),
             Event::Pulled(pulled) => self.pulled(&pulled),
-            Event::Pop(scanned) => pop::scanned(self, scanned, actions),
+            Event::Pop(scanned) => pop::handler::scanned(self, scanned, actions),
             Event::NothingPulled { pull, read } => nothing_pulled(
                 &mut self.consumption,
                 &self.leadership,
@@ -286,7 +286,7 @@ impl Core {
             AfterAppend::Marker { term } if self.leadership.replica().is_some() => self.replica_marked(term, actions),
             AfterAppend::Marker { term } => self.marked(now, term, result, actions),
             AfterAppend::Table { number, answers } => self.change_appended(now, number, answers, result, actions),
-            AfterAppend::Pop(written) => pop::appended(self, written, result, actions),
+            AfterAppend::Pop(written) => pop::handler::appended(self, written, result, actions),
             AfterAppend::LiteJournal => lite::journal_appended(&self.turn, result),
             AfterAppend::Offsets { table } => {
                 if result.is_err() {
@@ -356,7 +356,7 @@ impl Core {
         self.keep_replica(actions);
         self.answer_early(now, actions);
         transactions::handler::upkeep(self, actions);
-        pop::upkeep(self, actions);
+        pop::handler::upkeep(self, actions);
         lite::upkeep(self, actions);
         self.leadership.ask_for_ends(&self.turn, actions);
         keep_timers(&self.catalogue, &mut self.schedule, &self.leadership, &self.turn, actions);

@@ -29,7 +29,6 @@ use crate::broker::engine::request::RequestId;
 use crate::broker::ha::replication::handler::slave::{Refused, copy};
 use crate::broker::metadata::persistence::ConfigFile;
 use crate::broker::pop;
-use crate::broker::pop::admin_responses;
 use crate::broker::scheduled::timer::handler::dequeue::timer_delivery;
 use crate::broker::send::handler::fast_path::{Accepted, PlainSend};
 
@@ -242,7 +241,7 @@ impl Machine {
             Input::JobLost => self.failed = Some("a job of the store panicked, see the log".to_owned()),
             Input::Job(done) => {
                 if done.is_survey() {
-                    self.store.need_from(pop::needed_from(&self.core));
+                    self.store.need_from(pop::handler::needed_from(&self.core));
                 }
                 for event in self.store.complete(done, now.wall) {
                     self.store_event(now, event, actions);
@@ -290,7 +289,7 @@ impl Machine {
         self.follow(now, actions);
         self.carry_out(now, actions, host);
         self.look_at_store(now, actions);
-        admin_responses::release(&mut self.core, actions);
+        pop::handler::admin::release(&mut self.core, actions);
         self.carry_out(now, actions, host);
         self.tell_wheel();
         if self.store.is_survey_due(now.steady) {
@@ -423,7 +422,7 @@ impl Machine {
                 host.persist(file, content, before);
             }
             Action::Reply { to, response } if self.core.pops.expects_admin_answer(to) => {
-                if let Some(response) = admin_responses::hold(&mut self.core, to, response) {
+                if let Some(response) = pop::handler::admin::hold(&mut self.core, to, response) {
                     host.act(&self.core, Action::Reply { to, response });
                 }
             }

@@ -17,8 +17,8 @@ impl Tenure {
     /// gets none yet if its first offset has to be read from disk; see [`offset_by_age`].
     pub fn place_cursor(&mut self, queue: &GroupQueue, range: Range, from_oldest: bool, cx: &mut Context<'_>) {
         let (GroupQueue { pair, id }, now) = (queue, cx.turn.time.wall);
-        cx.consumption.offsets.take_reset(&pair.topic, &pair.group, *id);
-        let committed = cx.consumption.offsets.committed(pair, *id);
+        cx.offsets.take_reset(&pair.topic, &pair.group, *id);
+        let committed = cx.offsets.committed(pair, *id);
         match self.leases.cursor(queue) {
             Some(cursor) if cursor.committed != committed => self.follow_offset(queue, cx),
             Some(cursor) if cursor.next <= range.max => return,
@@ -31,7 +31,7 @@ impl Tenure {
         }
         // A crash has taken the end of the queue. At a slave the master still has it.
         if self.writes && self.leases.cursor_mut(queue).next > range.max {
-            cx.consumption.offsets.commit(now, &pair.topic, &pair.group, *id, range.max);
+            cx.offsets.commit(now, &pair.topic, &pair.group, *id, range.max);
             self.follow_offset(queue, cx);
         }
     }
@@ -39,7 +39,7 @@ impl Tenure {
     /// A new group begins at the offset that a read has found, unless the group or the queue has changed meanwhile.
     pub fn start_at(&mut self, queue: &GroupQueue, start: QueueOffset, cx: &mut Context<'_>) {
         let is_new = self.leases.cursor(queue).is_none()
-            && cx.consumption.offsets.committed(&queue.pair, queue.id).is_none_or(|at| at.0 < 0);
+            && cx.offsets.committed(&queue.pair, queue.id).is_none_or(|at| at.0 < 0);
         // A broker that cannot create groups now serves them without an entry in its table.
         let may_be_unlisted = cx.turn.is_slave() || cx.catalogue.tables.is_full();
         let exists = (may_be_unlisted || cx.catalogue.groups.get(&queue.pair.group).is_some())
@@ -51,13 +51,13 @@ impl Tenure {
 
     fn create_cursor(&mut self, queue: &GroupQueue, start: QueueOffset, cx: &mut Context<'_>) {
         let cursor = self.leases.cursor_mut(queue);
-        (cursor.next, cursor.committed) = (start, cx.consumption.offsets.committed(&queue.pair, queue.id));
+        (cursor.next, cursor.committed) = (start, cx.offsets.committed(&queue.pair, queue.id));
         self.moved(queue, cx);
     }
 
     /// A cursor has moved on, or one of its leases has ended.
     pub fn moved(&mut self, queue: &GroupQueue, cx: &mut Context<'_>) {
-        self.commits.moved(cx.turn.time.wall, queue, self.leases.cursor_mut(queue), &mut cx.consumption.offsets);
+        self.commits.moved(cx.turn.time.wall, queue, self.leases.cursor_mut(queue), cx.offsets);
     }
 
     /// The group goes on where the table of offsets says. Ordered messages in flight are forgotten; others still come again, as in Java.
@@ -67,7 +67,7 @@ impl Tenure {
 
     /// The same, but ordered messages before `keeps_before` stay in flight too.
     fn follow_offset_keeping(&mut self, queue: &GroupQueue, keeps_before: QueueOffset, cx: &Context<'_>) {
-        let Some(offset) = cx.consumption.offsets.committed(&queue.pair, queue.id) else { return self.forget(queue) };
+        let Some(offset) = cx.offsets.committed(&queue.pair, queue.id) else { return self.forget(queue) };
         let cursor = self.leases.cursor_mut(queue);
         (cursor.next, cursor.committed) = (offset.max(QueueOffset(0)), Some(offset));
         let pinned = cursor.pinned().filter(|offset| *offset >= keeps_before).collect();
@@ -98,7 +98,7 @@ impl Tenure {
             Notice::GroupGone { group, keeps_offsets: false } => self.forget_where(&|pair| pair.group == *group, cx),
             Notice::GroupGone { group, keeps_offsets: true } => self.take_back_deliveries(group, cx),
             Notice::OffsetsReplaced => {
-                let offsets = &cx.consumption.offsets;
+                let offsets = &*cx.offsets;
                 let moved =
                     self.queues_where(&|queue, cursor| offsets.committed(&queue.pair, queue.id) != cursor.committed);
                 moved.iter().for_each(|queue| self.follow_offset(queue, cx));
@@ -140,7 +140,7 @@ impl Tenure {
     /// The log is read. Either it or the table of offsets may know of more pops than the other.
     pub fn reconcile_cursors(&mut self, cx: &mut Context<'_>) {
         for queue in self.queues_where(&|_, _| true) {
-            let committed = cx.consumption.offsets.committed(&queue.pair, queue.id);
+            let committed = cx.offsets.committed(&queue.pair, queue.id);
             let end = cx.turn.view.queue_range(&queue.pair.topic, queue.id).max;
             let cursor = self.leases.cursor_mut(&queue);
             if cursor.next > end {
@@ -168,7 +168,7 @@ impl Tenure {
         for checkpoints in queues {
             let (Some(first), Some(last)) = (checkpoints.first(), checkpoints.last()) else { continue };
             let (queue, first, last) = (&first.stamp.queue, first.stamp.start, last.stamp.start);
-            if cx.consumption.offsets.committed(&queue.pair, queue.id) == Some(first)
+            if cx.offsets.committed(&queue.pair, queue.id) == Some(first)
                 && last < cx.turn.view.queue_range(&queue.pair.topic, queue.id).max
                 && self.leases.cursor(queue).is_none_or(|cursor| cursor.next == first)
             {
@@ -183,7 +183,7 @@ impl Tenure {
     pub fn adopt_cursor(&mut self, queue: &GroupQueue, cx: &Context<'_>) {
         if self.leases.cursor(queue).is_none() {
             let cursor = self.leases.cursor_mut(queue);
-            cursor.committed = cx.consumption.offsets.committed(&queue.pair, queue.id);
+            cursor.committed = cx.offsets.committed(&queue.pair, queue.id);
             cursor.next = cursor.committed.unwrap_or_default().max(QueueOffset(0));
         }
     }

@@ -5,12 +5,12 @@ use std::borrow::Cow;
 use bytes::BytesMut;
 
 use super::Context;
+use super::PopEffect;
 use super::long_poll::{Kind, Reading};
 use super::reader::{Batch, Harvest, Message, Portion};
 use super::requests::{nothing, notification, pop_header};
 use super::revive_log_reader::OWN_QUEUE;
 use super::service::Tenure;
-use crate::broker::engine::action::Action;
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::request::ok;
 use crate::broker::error::Error;
@@ -39,8 +39,8 @@ impl Tenure {
             }
             Err(reason) => {
                 let (error, polls) = (Error::Read { reason }, self.polls.take(&pair, &|_| true));
-                cx.actions
-                    .extend(polls.iter().map(|poll| Action::Reply { to: poll.to, response: error.to_response() }));
+                cx.effects
+                    .extend(polls.iter().map(|poll| PopEffect::Reply { to: poll.to, response: error.to_response() }));
             }
         }
     }
@@ -69,7 +69,7 @@ impl Tenure {
             };
             self.journal.answers.push((to, answer));
         } else if is_stuck || cx.turn.time.steady.since(batch.poll.until) >= OVERTIME_MILLIS {
-            cx.actions.push(nothing(&batch.poll, cx.turn));
+            cx.effects.push(nothing(&batch.poll, cx.turn));
         } else {
             return;
         }
@@ -131,7 +131,7 @@ impl Tenure {
                 cx.stats.got.add(now, messages.len() as u64);
                 cx.stats.found.add(now, 1);
             }
-            cx.consumption.offsets.pulled(&queue.pair.topic, &queue.pair.group, queue.id, covered.end);
+            cx.offsets.pulled(&queue.pair.topic, &queue.pair.group, queue.id, covered.end);
             self.moved(queue, cx);
         }
     }

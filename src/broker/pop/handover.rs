@@ -97,7 +97,7 @@ impl Tenure {
             Record::Checkpoint { checkpoint, next: Some(next) } => {
                 // A group that stands further back here was reset or deleted, and the slave has not heard of it.
                 let GroupQueue { pair, id } = &checkpoint.stamp.queue;
-                if committed.is_some() && cx.consumption.offsets.committed(pair, *id) >= committed {
+                if committed.is_some() && cx.offsets.committed(pair, *id) >= committed {
                     self.inherit_checkpoint(*checkpoint, next, cx);
                 }
             }

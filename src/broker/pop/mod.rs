@@ -17,7 +17,7 @@
 //! written, its master does when it is back (handover.rs).
 
 mod ack;
-pub(super) mod admin_responses;
+mod admin_responses;
 mod cursors;
 mod delivery;
 pub(crate) mod handler;
@@ -41,19 +41,21 @@ mod timer_records;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use super::engine::action::Action;
-use super::engine::consumption::Consumption;
 use super::engine::context::Turn;
+use super::engine::scan::Scan;
+use super::filter::sql::Filters;
 use super::metadata::Catalogue;
 use super::metrics::stats::Stats;
+use super::offsets::ConsumerOffsets;
 use super::offsets::TopicGroup;
+use crate::broker::engine::effects::Effects;
 use crate::broker::engine::request::{Client, RequestId};
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Millis, Moment, PhysicalOffset, QueueId, QueueOffset};
 use crate::remoting::ConnectionId;
+use crate::store::Append;
 use inflight::{CheckpointId, GroupQueue, Lease, Leases, order_info};
 
-pub(super) use handler::{appended, needed_from, request, scanned, upkeep};
 pub use metrics::PopFigures;
 use service::Tenure;
 
@@ -151,9 +153,10 @@ enum Notice {
 struct Context<'a> {
     turn: &'a Turn,
     catalogue: &'a mut Catalogue,
-    consumption: &'a mut Consumption,
+    offsets: &'a mut ConsumerOffsets,
+    filters: &'a mut Filters,
     stats: &'a mut Stats,
-    actions: &'a mut Vec<Action>,
+    effects: &'a mut dyn Effects<PopEffect>,
 }
 
 /// How far the rest of the broker has come.
@@ -216,4 +219,25 @@ impl Written {
     pub fn is_essential(&self) -> bool {
         !matches!(self.what, What::Retry { .. })
     }
+}
+
+/// What the POP state asks the broker to do.
+#[derive(Debug)]
+pub enum PopEffect {
+    /// Respond to a request.
+    Reply {
+        /// The request.
+        to: RequestId,
+        /// Its response.
+        response: Command,
+    },
+    /// Read the store outside the turn.
+    Scan(Arc<dyn Scan>),
+    /// Append checkpoints, acks or the copy of a popped message to the commit log.
+    Append {
+        /// The records.
+        messages: Append,
+        /// What they are for.
+        written: Written,
+    },
 }

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use super::Context;
+use super::PopEffect;
 use super::long_poll::{Kind, Poll, Reading, Waiting, popped};
 use super::reader::{NewQueue, ReadMessages, Route, Supply};
 use super::requests::{check_readable, nothing};
 use super::service::Tenure;
-use crate::broker::engine::action::Action;
 use crate::broker::filter::retry;
 use crate::broker::offsets::TopicGroup;
 use crate::broker::pop::inflight::{Cursor, GroupQueue};
@@ -64,8 +64,8 @@ impl Tenure {
             Err(error) => {
                 let polls = self.polls.take(pair, &|_| true);
                 return cx
-                    .actions
-                    .extend(polls.iter().map(|poll| Action::Reply { to: poll.to, response: error.to_response() }));
+                    .effects
+                    .extend(polls.iter().map(|poll| PopEffect::Reply { to: poll.to, response: error.to_response() }));
             }
         };
         let mut read = ReadMessages::new(self.number, pair.clone());
@@ -79,7 +79,7 @@ impl Tenure {
         if let Some(subscription) = self.polls.get_mut(pair).filter(|_| !read.is_empty()) {
             subscription.reading = Reading::Yes;
             self.polls.reads += 1;
-            cx.actions.push(Action::Scan(Arc::new(read)));
+            cx.effects.push(PopEffect::Scan(Arc::new(read)));
         }
     }
 
@@ -144,7 +144,7 @@ impl Tenure {
             supplies.extend(removed.filter_map(|(other, cursor)| self.supply_until(pair, other, cursor.next)));
         }
         for supply in &mut supplies {
-            supply.retry_filter = retry::filter(cx.catalogue, &cx.consumption.offsets, &supply.queue.pair);
+            supply.retry_filter = retry::filter(cx.catalogue, cx.offsets, &supply.queue.pair);
         }
         supplies
     }
@@ -172,7 +172,7 @@ impl Tenure {
                 return None;
             }
             // Who only looks does not decide where the group begins.
-            let from = cx.consumption.offsets.committed(&queue.pair, queue.id).unwrap_or_default().max(range.min);
+            let from = cx.offsets.committed(&queue.pair, queue.id).unwrap_or_default().max(range.min);
             return (from < range.max).then(|| Supply::new(queue.clone(), is_retry, from..range.max));
         };
         let end = if is_saturated(cursor, &cx.turn.config.pop) { cursor.next } else { range.max };
@@ -240,7 +240,7 @@ impl Tenure {
         }
         if !over.is_empty() {
             let polls = self.polls.take(&read.pair, &|poll| over.contains(&poll.to));
-            cx.actions.extend(polls.iter().map(|poll| nothing(poll, cx.turn)));
+            cx.effects.extend(polls.iter().map(|poll| nothing(poll, cx.turn)));
         }
     }
 }

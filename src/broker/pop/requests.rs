@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use super::Context;
+use super::PopEffect;
 use super::long_poll::{Kind, Poll};
 use super::revive_log_reader::OWN_QUEUE;
 use super::service::Tenure;
-use crate::broker::engine::action::Action;
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::request::{Client, RequestId, ok};
 use crate::broker::error::Error;
@@ -103,7 +103,7 @@ impl Tenure {
                  client's clock is behind");
         }
         if self.is_stopping || kind == Kind::Pop && poll.late_millis.is_some() {
-            cx.actions.push(nothing(&poll, cx.turn));
+            cx.effects.push(nothing(&poll, cx.turn));
             return Ok(());
         }
         if poll.attempt.is_some() {
@@ -111,7 +111,7 @@ impl Tenure {
             let given_up = self
                 .polls
                 .take(&pair, &|other| other.attempt == poll.attempt && (other.kind, other.queue) == (kind, queue));
-            cx.actions.extend(given_up.iter().map(|poll| nothing(poll, cx.turn)));
+            cx.effects.extend(given_up.iter().map(|poll| nothing(poll, cx.turn)));
         }
         self.polls.add(&pair, poll);
         Ok(())
@@ -208,7 +208,7 @@ fn wanted(header: &PopRequest<'_>, cx: &mut Context<'_>) -> Result<(TagFilter, O
         return Ok((TagFilter::All, None));
     };
     let by_properties = cx.turn.config.requests.property_filter;
-    if let Some(filter) = cx.consumption.filters.find(by_properties, header.exp_type.unwrap_or_default(), expression)? {
+    if let Some(filter) = cx.filters.find(by_properties, header.exp_type.unwrap_or_default(), expression)? {
         return Ok((TagFilter::All, Some(filter)));
     }
     let codes =
@@ -229,7 +229,7 @@ pub(super) fn notification(has_msg: bool, polling_full: bool) -> Command {
 }
 
 /// Answers a poll that gets no messages.
-pub(super) fn nothing(poll: &Poll, turn: &Turn) -> Action {
+pub(super) fn nothing(poll: &Poll, turn: &Turn) -> PopEffect {
     let late = poll.late_millis.map(|millis| {
         format!(
             "the broker[{}] {LATE_POP_REMARK}: the request arrived {millis} ms after bornTime + pollTime; the client's \
@@ -240,7 +240,7 @@ pub(super) fn nothing(poll: &Poll, turn: &Turn) -> Action {
     let code = match poll.kind {
         Kind::Notification => {
             let response = Command { remark: late, ..notification(false, poll.is_one_too_many) };
-            return Action::Reply { to: poll.to, response };
+            return PopEffect::Reply { to: poll.to, response };
         }
         Kind::Peek => response::PULL_NOT_FOUND,
         Kind::Pop if poll.is_one_too_many => response::POLLING_FULL,
@@ -249,5 +249,5 @@ pub(super) fn nothing(poll: &Poll, turn: &Turn) -> Action {
     let mut response =
         Command { code, remark: late.or_else(|| Some("NO_MESSAGE_IN_QUEUE".to_owned())), ..Command::default() };
     pop_header(poll, turn.time.wall).encode(&mut response.ext);
-    Action::Reply { to: poll.to, response }
+    PopEffect::Reply { to: poll.to, response }
 }

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smallvec::{SmallVec, smallvec};
 
+use super::PopEffect;
 use super::reader::read_leased;
 use super::service::{RETRY_MILLIS, Tenure};
 use super::timer_records::as_timer;
 use super::{Context, Found, Progress, Scanned, What};
-use crate::broker::engine::action::Action;
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::event::Event;
 use crate::broker::engine::scan::Scan;
@@ -144,7 +144,7 @@ impl Tenure {
         }
         if !wanted.is_empty() {
             self.revival.is_reading = true;
-            cx.actions.push(Action::Scan(Arc::new(ReadOriginals { tenure: self.number, wanted })));
+            cx.effects.push(PopEffect::Scan(Arc::new(ReadOriginals { tenure: self.number, wanted })));
         }
     }
 
@@ -166,7 +166,7 @@ impl Tenure {
         // It may have been acknowledged or extended while it was read.
         let Some(checkpoint) = self.leases.get(id).filter(|known| known.lease(lease.offset).is_some()) else { return };
         // A reset of some queues does not know which retries in flight come from them. A copy would count as a new retry.
-        let filter = retry::filter(cx.catalogue, &cx.consumption.offsets, &queue.pair);
+        let filter = retry::filter(cx.catalogue, cx.offsets, &queue.pair);
         let stored = record.as_ref().and_then(|record| RecordView::parse(record, BodyCrc::Trust).ok());
         if filter.zip(stored).is_some_and(|(filter, stored)| !filter.accepts(&stored)) {
             return self.finish(&queue, lease.offset, cx);
@@ -176,7 +176,7 @@ impl Tenure {
         };
         if checkpoint.phase != Phase::Expired {
             copy.properties = text.into();
-            return cx.actions.push(self.append(smallvec![copy], What::Kept { id, lease }));
+            return cx.effects.push(self.append(smallvec![copy], What::Kept { id, lease }));
         }
         let Some(place) = retry_queue(&queue, cx) else { return self.show(id) };
         let stamp = &checkpoint.stamp;
@@ -196,7 +196,7 @@ impl Tenure {
         if records::is_long(stamp) {
             records.extend(as_timer(cx.turn, stamp, writer.timed_ack(stamp, &[lease.offset])));
         }
-        cx.actions.push(self.append(records, What::Retry { id, lease, topic }));
+        cx.effects.push(self.append(records, What::Retry { id, lease, topic }));
     }
 
     /// The copy of a message is in the retry topic `topic`; or it is not, and the message comes again from its place.
@@ -264,7 +264,7 @@ fn retry_queue(GroupQueue { pair, id }: &GroupQueue, cx: &mut Context<'_>) -> Op
     let (options, now) = (&cx.turn.config.pop, cx.turn.time.wall);
     let source = match topic_name::is_retry(&pair.topic) {
         // A copy in the retry topic of another group would reach that group too.
-        true if retry::filter(cx.catalogue, &cx.consumption.offsets, pair).is_none() => return None,
+        true if retry::filter(cx.catalogue, cx.offsets, pair).is_none() => return None,
         true => Source::Topic,
         false if options.retry_v2 => Source::RetryV2,
         false => Source::RetryV1,
@@ -284,7 +284,7 @@ fn retry_queue(GroupQueue { pair, id }: &GroupQueue, cx: &mut Context<'_>) -> Op
     let id = if id.0 < queues { *id } else { QueueId(0) };
     // So that its lag is told before the group pops again.
     if is_new {
-        cx.consumption.offsets.commit(now, &name, &pair.group, QueueId(0), QueueOffset(0));
+        cx.offsets.commit(now, &name, &pair.group, QueueId(0), QueueOffset(0));
     }
     Some((name, id))
 }

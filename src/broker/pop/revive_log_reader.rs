@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::PopEffect;
 use super::service::{RETRY_MILLIS, Tenure};
 use super::timer_records::Fired;
 use super::{Context, Found, Scanned};
-use crate::broker::engine::action::Action;
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::event::Event;
 use crate::broker::engine::scan::Scan;
@@ -115,7 +115,7 @@ impl ReviveLog {
 
     pub fn commit(&self, floors: &[RevivePlace], cx: &mut Context<'_>) {
         for (queue, floor) in floors.iter().copied() {
-            if floor > self.committed_floor(queue, &cx.consumption.offsets) {
+            if floor > self.committed_floor(queue, cx.offsets) {
                 self.commit_floor(queue, floor, cx);
             }
         }
@@ -131,15 +131,13 @@ impl ReviveLog {
     }
 
     fn commit_floor(&self, queue: QueueId, floor: QueueOffset, cx: &mut Context<'_>) {
-        cx.consumption.offsets.commit(cx.turn.time.wall, &self.pair.topic, &self.pair.group, queue, floor + -1);
+        cx.offsets.commit(cx.turn.time.wall, &self.pair.topic, &self.pair.group, queue, floor + -1);
     }
 
     fn open(&mut self, cx: &mut Context<'_>) {
         for queue in (0..QUEUES_MAX).map(QueueId) {
-            let (floor, end) = (
-                self.committed_floor(queue, &cx.consumption.offsets),
-                cx.turn.view.queue_range(&self.pair.topic, queue).max,
-            );
+            let (floor, end) =
+                (self.committed_floor(queue, cx.offsets), cx.turn.view.queue_range(&self.pair.topic, queue).max);
             // The offsets are those of a longer log; what is written from here on must not count as done with.
             if floor > end && !cx.turn.is_slave() {
                 self.commit_floor(queue, end, cx);
@@ -164,7 +162,7 @@ impl Tenure {
             self.log.is_reading = true;
             let (topic, broker_name) = (Arc::clone(self.log.topic()), cx.turn.identity.name.clone());
             let scan = ReadPage { tenure: self.number, topic, from, broker_name, now: cx.turn.time };
-            cx.actions.push(Action::Scan(Arc::new(scan)));
+            cx.effects.push(PopEffect::Scan(Arc::new(scan)));
         } else if !self.is_loaded {
             self.is_loaded = true;
             self.reconcile_cursors(cx);

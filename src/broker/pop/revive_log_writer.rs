@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, VecDeque};
 
 use smallvec::{SmallVec, smallvec};
 
+use super::PopEffect;
 use super::revive_log_reader::OWN_QUEUE;
 use super::service::Tenure;
 use super::timer_records::as_timer;
 use super::{Context, What, Written};
-use crate::broker::engine::action::{Action, AfterAppend};
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::request::RequestId;
 use crate::broker::pop::inflight::records;
@@ -155,7 +155,7 @@ impl Tenure {
         while let Some(record) = records.next() {
             let answers = if records.len() == 0 { std::mem::take(&mut self.journal.answers) } else { Vec::new() };
             let queue = (record.topic == *self.log.topic()).then_some(record.queue);
-            cx.actions.push(self.append(smallvec![record], What::Record { queue, answers }));
+            cx.effects.push(self.append(smallvec![record], What::Record { queue, answers }));
         }
     }
 
@@ -211,7 +211,7 @@ impl Tenure {
         }
     }
 
-    pub fn append(&self, messages: SmallVec<[NewMessage; 1]>, what: What) -> Action {
-        Action::Append { messages: Append { messages }, then: AfterAppend::Pop(Written { tenure: self.number, what }) }
+    pub fn append(&self, messages: SmallVec<[NewMessage; 1]>, what: What) -> PopEffect {
+        PopEffect::Append { messages: Append { messages }, written: Written { tenure: self.number, what } }
     }
 }

@@ -2,17 +2,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::PopEffect;
 use super::long_poll::Polls;
 use super::reader::Harvest;
 use super::revive::Revival;
 use super::revive_log_reader::ReviveLog;
 use super::revive_log_writer::Journal;
 use super::timer_records::Timed;
-use super::{Context, Found, Notice, Progress};
+use super::{Context, Early, Found, Notice, Pops, Progress};
+use crate::broker::engine::context::Turn;
+use crate::broker::engine::effects::Effects;
+use crate::broker::error::Error;
 use crate::broker::offsets::TopicGroup;
 use crate::broker::pop::inflight::offset_commit;
 use crate::broker::pop::inflight::offset_commit::Commits;
 use crate::broker::pop::inflight::{Leases, Stamp};
+use crate::broker::pop::requests::nothing;
 use crate::protocol::ids::{Millis, Moment, QueueOffset};
 use crate::remoting::ConnectionId;
 use crate::store::Arrival;
@@ -167,10 +172,112 @@ impl Tenure {
         let Some(round) = self.commits.finish(cx.turn.view.log_range().1, safe) else { return };
         for (queue, position) in round.positions {
             let cursor = self.leases.cursor_mut(&queue);
-            if !offset_commit::commit(cx.turn.time.wall, &queue, position, cursor, &mut cx.consumption.offsets) {
+            if !offset_commit::commit(cx.turn.time.wall, &queue, position, cursor, cx.offsets) {
                 self.follow_offset(&queue, cx);
             }
         }
         self.log.commit(&round.floors, cx);
+    }
+}
+
+pub(super) fn not_loaded() -> Error {
+    Error::Busy { reason: "this broker does not know yet which messages are in flight, try again".to_owned() }
+}
+
+impl Pops {
+    /// A message can be read.
+    pub fn arrived(&mut self, arrival: &Arrival) {
+        if let Some(tenure) = &mut self.tenure {
+            tenure.arrived(arrival);
+        }
+    }
+
+    /// The polls of a connection that has ended take no more messages.
+    pub fn closed(&mut self, connection: ConnectionId, turn: &Turn, effects: &mut dyn Effects<PopEffect>) {
+        if let Some(tenure) = &mut self.tenure {
+            let polls = tenure.polls.take_all(&|poll| poll.connection == connection);
+            effects.extend(polls.iter().map(|poll| nothing(poll, turn)));
+        }
+    }
+
+    /// A congested peer has room again, so its polls are served again.
+    pub fn relieved(&mut self, connection: ConnectionId) {
+        let Some(Tenure { congested, polls, .. }) = self.tenure.as_deref_mut() else { return };
+        if let Some(passed_over) = congested.remove(&connection) {
+            passed_over.iter().for_each(|pair| polls.wake(pair));
+        }
+    }
+
+    /// Forgets groups that have stopped polling.
+    pub fn housekeeping(&mut self) {
+        if let Some(tenure) = &mut self.tenure {
+            tenure.polls.forget_idle();
+        }
+    }
+
+    /// The broker stops: polls are answered, and offsets committed without delay.
+    pub fn stopping(&mut self, turn: &Turn, effects: &mut dyn Effects<PopEffect>) {
+        if let Some(tenure) = &mut self.tenure {
+            tenure.is_stopping = true;
+        }
+        self.dismiss_polls(turn, effects);
+    }
+
+    /// Whoever waits gets nothing.
+    pub fn dismiss_polls(&mut self, turn: &Turn, effects: &mut dyn Effects<PopEffect>) {
+        if let Some(tenure) = &mut self.tenure {
+            effects.extend(tenure.polls.take_all(&|_| true).iter().map(|poll| nothing(poll, turn)));
+        }
+    }
+
+    /// What is in memory does not count any more.
+    pub fn end_tenure(&mut self, turn: &Turn, effects: &mut dyn Effects<PopEffect>) {
+        self.stopping(turn, effects);
+        let is_forgotten = |tenure: &Tenure| !tenure.writes && !tenure.is_handed_over;
+        if self.tenure.as_deref().is_some_and(|tenure| is_forgotten(tenure) && !tenure.leases.checkpoints().is_empty())
+        {
+            tracing::warn!(broker = %turn.identity,
+                "acts no more while popped messages are in flight: later ones that were acknowledged here may come again");
+        }
+        let unwritten = self.tenure.take().into_iter().flat_map(|tenure| tenure.journal.answers);
+        effects.extend(unwritten.map(|(to, _)| PopEffect::Reply { to, response: not_loaded().to_response() }));
+    }
+
+    /// When there is something to do without any event.
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<Moment> {
+        let tenure = self.tenure.as_ref().and_then(|tenure| tenure.next_deadline());
+        let early = self.early.front().map(|early| early.until);
+        let notices = (self.leases().is_some() && !self.notices.is_empty()).then_some(Moment(0));
+        [tenure, self.paused_until, early, notices, self.admin_answers.next_deadline()].into_iter().flatten().min()
+    }
+
+    pub(super) fn tenure_numbered(&mut self, number: u64) -> Option<&mut Tenure> {
+        self.tenure.as_deref_mut().filter(|tenure| tenure.number == number)
+    }
+
+    pub(super) fn follow_role(&mut self, delivers: bool, cx: &mut Context<'_>) {
+        if self.tenure.as_ref().is_some_and(|tenure| !delivers || tenure.writes == cx.turn.is_slave()) {
+            self.end_tenure(cx.turn, cx.effects);
+        }
+        self.paused_until.take_if(|until| *until <= cx.turn.time.steady);
+        if !delivers {
+            self.notices.clear();
+        } else if self.tenure.is_none() && self.paused_until.is_none() {
+            self.tenures += 1;
+            self.tenure = Some(Box::new(Tenure::begin(self.tenures, cx)));
+        }
+    }
+
+    pub(super) fn serve_early(&mut self, cx: &mut Context<'_>) {
+        let mut tenure = self.tenure.as_mut().filter(|tenure| tenure.is_loaded);
+        let (is_loaded, now) = (tenure.is_some(), cx.turn.time.steady);
+        while let Some(Early { to, client, command, .. }) =
+            self.early.pop_front_if(|early| is_loaded || early.until <= now)
+        {
+            let taken =
+                tenure.as_mut().ok_or_else(not_loaded).and_then(|tenure| tenure.request(to, &client, &command, cx));
+            cx.effects.extend(taken.err().map(|error| PopEffect::Reply { to, response: error.to_response() }));
+        }
     }
 }

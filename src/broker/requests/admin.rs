@@ -6,7 +6,6 @@ use crate::broker::engine::action::{Action, Cleaning};
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::ha::replication::handler::admin::exchange_ha_info;
-use crate::broker::pop::admin_responses;
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::ids::Millis;
@@ -15,6 +14,7 @@ use super::Outcome;
 use crate::broker::admin::handler::{broker_config, consume_queue, runtime_info, stats};
 use crate::broker::engine::request::{Client, RequestId};
 use crate::broker::metadata::handler::{groups, topics};
+use crate::broker::pop;
 use crate::broker::pop::handler::assignment;
 use crate::broker::scheduled::timer::handler;
 
@@ -37,7 +37,7 @@ impl Core {
         actions: &mut Vec<Action>,
     ) -> Result<Outcome, Error> {
         if CHANGES_PENDING_WORK.contains(&command.code) {
-            admin_responses::expect(self, to)?;
+            pop::handler::admin::expect(self, to)?;
         }
         match command.code {
             request::DELETE_TOPIC_IN_BROKER => self.delete_topic(now, to, command, actions),

@@ -123,7 +123,7 @@ impl Core {
                 return later(self.pull(now, to, from, command, actions));
             }
             request::POP_MESSAGE..=request::POLLING_INFO | request::BATCH_ACK_MESSAGE => {
-                return later(super::pop::request(self, to, from, command, actions));
+                return later(super::pop::handler::request(self, to, from, command, actions));
             }
             request::RECALL_MESSAGE => {
                 actions.push(super::scheduled::timer::handler::recall::recall(

@@ -1,13 +1,15 @@
 //! Where the core meets POP: its role decides whether there is a tenure, and its answers wait where all others do.
 
+pub(crate) mod admin;
 pub mod assignment;
 
-use super::requests::nothing;
+use super::PopEffect;
 use super::revive_log_reader::ReviveLog;
-use super::service::{RETRY_MILLIS, Tenure};
+use super::service::RETRY_MILLIS;
+use super::service::not_loaded;
 use super::{Context, Early, Pops, Progress, Scanned, What, Written};
-use crate::broker::engine::action::Action;
-use crate::broker::engine::context::Turn;
+use crate::broker::engine::action::{Action, AfterAppend};
+use crate::broker::engine::consumption::Consumption;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::request::{Client, RequestId};
 use crate::broker::error::Error;
@@ -15,9 +17,8 @@ use crate::broker::ha::dledger::handler::metadata::write_changes;
 use crate::broker::responses::waiters::Goal;
 use crate::broker::responses::{After, Answer};
 use crate::protocol::command::Command;
-use crate::protocol::ids::{Moment, PhysicalOffset};
-use crate::remoting::ConnectionId;
-use crate::store::{Appended, Arrival};
+use crate::protocol::ids::PhysicalOffset;
+use crate::store::Appended;
 
 /// A request waits so long for the log to be read, less than clients wait for the answer.
 const EARLY_MILLIS: i64 = 1_500;
@@ -26,8 +27,8 @@ const EARLY_MILLIS: i64 = 1_500;
 const EARLY_MAX: usize = 10_000;
 
 fn split<'a>(core: &'a mut Core, actions: &'a mut Vec<Action>) -> (&'a mut Pops, Context<'a>) {
-    let Core { pops, turn, catalogue, consumption, stats, .. } = core;
-    (pops, Context { turn, catalogue, consumption, stats, actions })
+    let Core { pops, turn, catalogue, consumption: Consumption { offsets, filters, .. }, stats, .. } = core;
+    (pops, Context { turn, catalogue, offsets, filters, stats, effects: actions })
 }
 
 /// Takes a request of POP; its answer comes with the upkeep, or later.
@@ -107,7 +108,7 @@ pub fn appended(core: &mut Core, written: Written, result: Result<Appended, Erro
             let error = result.err().unwrap_or_else(not_loaded);
             if tenure.is_some() {
                 tracing::warn!(broker = %cx.turn.identity, %error, "pops and acks not written; goes on with what the log has");
-                pops.end_tenure(cx.turn, cx.actions);
+                pops.end_tenure(cx.turn, cx.effects);
                 pops.paused_until = Some(cx.turn.time.steady.plus(RETRY_MILLIS));
             }
             actions.extend(answers.into_iter().map(|(to, _)| Action::Reply { to, response: error.to_response() }));
@@ -138,7 +139,7 @@ fn answer(core: &mut Core, answers: Vec<(RequestId, Command)>, end: PhysicalOffs
 }
 
 /// Answers when the log has reached `goal` up to `end`.
-pub(super) fn answer_when(
+fn answer_when(
     core: &mut Core,
     answers: Vec<(RequestId, Command)>,
     (goal, end): (Goal, PhysicalOffset),
@@ -154,7 +155,7 @@ pub(super) fn answer_when(
 }
 
 /// What a producer waits for. But consumers go on while slaves are away or far behind.
-pub(super) fn goal(core: &Core) -> Goal {
+fn goal(core: &Core) -> Goal {
     let alone = Goal { flush: core.turn.waits_for_flush(), ..Goal::default() };
     let gap_max = core.turn.config.replication.max_gap_not_in_sync;
     let is_near = |held: PhysicalOffset| held.0 > 0 && core.turn.view.log_range().1 - held < gap_max;
@@ -166,7 +167,7 @@ pub(super) fn goal(core: &Core) -> Goal {
 }
 
 /// Up to where the log is as safe as that.
-pub(super) fn reached(core: &Core, goal: Goal) -> PhysicalOffset {
+fn reached(core: &Core, goal: Goal) -> PhysicalOffset {
     let view = &core.turn.view;
     let held = core.leadership.held_by(goal.replicas);
     [goal.flush.then(|| view.flushed()), goal.commit.then(|| view.dispatched())]
@@ -189,104 +190,12 @@ fn progress(core: &Core) -> Progress {
     }
 }
 
-fn not_loaded() -> Error {
-    Error::Busy { reason: "this broker does not know yet which messages are in flight, try again".to_owned() }
-}
-
-impl Pops {
-    /// A message can be read.
-    pub fn arrived(&mut self, arrival: &Arrival) {
-        if let Some(tenure) = &mut self.tenure {
-            tenure.arrived(arrival);
-        }
-    }
-
-    /// The polls of a connection that has ended take no more messages.
-    pub fn closed(&mut self, connection: ConnectionId, turn: &Turn, actions: &mut Vec<Action>) {
-        if let Some(tenure) = &mut self.tenure {
-            let polls = tenure.polls.take_all(&|poll| poll.connection == connection);
-            actions.extend(polls.iter().map(|poll| nothing(poll, turn)));
-        }
-    }
-
-    /// A congested peer has room again, so its polls are served again.
-    pub fn relieved(&mut self, connection: ConnectionId) {
-        let Some(Tenure { congested, polls, .. }) = self.tenure.as_deref_mut() else { return };
-        if let Some(passed_over) = congested.remove(&connection) {
-            passed_over.iter().for_each(|pair| polls.wake(pair));
-        }
-    }
-
-    /// Forgets groups that have stopped polling.
-    pub fn housekeeping(&mut self) {
-        if let Some(tenure) = &mut self.tenure {
-            tenure.polls.forget_idle();
-        }
-    }
-
-    /// The broker stops: polls are answered, and offsets committed without delay.
-    pub fn stopping(&mut self, turn: &Turn, actions: &mut Vec<Action>) {
-        if let Some(tenure) = &mut self.tenure {
-            tenure.is_stopping = true;
-        }
-        self.dismiss_polls(turn, actions);
-    }
-
-    /// Whoever waits gets nothing.
-    pub fn dismiss_polls(&mut self, turn: &Turn, actions: &mut Vec<Action>) {
-        if let Some(tenure) = &mut self.tenure {
-            actions.extend(tenure.polls.take_all(&|_| true).iter().map(|poll| nothing(poll, turn)));
-        }
-    }
-
-    /// What is in memory does not count any more.
-    pub fn end_tenure(&mut self, turn: &Turn, actions: &mut Vec<Action>) {
-        self.stopping(turn, actions);
-        let is_forgotten = |tenure: &Tenure| !tenure.writes && !tenure.is_handed_over;
-        if self.tenure.as_deref().is_some_and(|tenure| is_forgotten(tenure) && !tenure.leases.checkpoints().is_empty())
-        {
-            tracing::warn!(broker = %turn.identity,
-                "acts no more while popped messages are in flight: later ones that were acknowledged here may come again");
-        }
-        let unwritten = self.tenure.take().into_iter().flat_map(|tenure| tenure.journal.answers);
-        actions.extend(unwritten.map(|(to, _)| Action::Reply { to, response: not_loaded().to_response() }));
-    }
-
-    /// When there is something to do without any event.
-    #[must_use]
-    pub fn next_deadline(&self) -> Option<Moment> {
-        let tenure = self.tenure.as_ref().and_then(|tenure| tenure.next_deadline());
-        let early = self.early.front().map(|early| early.until);
-        let notices = (self.leases().is_some() && !self.notices.is_empty()).then_some(Moment(0));
-        [tenure, self.paused_until, early, notices, self.admin_answers.next_deadline()].into_iter().flatten().min()
-    }
-
-    fn tenure_numbered(&mut self, number: u64) -> Option<&mut Tenure> {
-        self.tenure.as_deref_mut().filter(|tenure| tenure.number == number)
-    }
-
-    fn follow_role(&mut self, delivers: bool, cx: &mut Context<'_>) {
-        if self.tenure.as_ref().is_some_and(|tenure| !delivers || tenure.writes == cx.turn.is_slave()) {
-            self.end_tenure(cx.turn, cx.actions);
-        }
-        self.paused_until.take_if(|until| *until <= cx.turn.time.steady);
-        if !delivers {
-            self.notices.clear();
-        } else if self.tenure.is_none() && self.paused_until.is_none() {
-            self.tenures += 1;
-            self.tenure = Some(Box::new(Tenure::begin(self.tenures, cx)));
-        }
-    }
-
-    fn serve_early(&mut self, cx: &mut Context<'_>) {
-        let mut tenure = self.tenure.as_mut().filter(|tenure| tenure.is_loaded);
-        let (is_loaded, now) = (tenure.is_some(), cx.turn.time.steady);
-        while let Some(Early { to, client, command, .. }) =
-            self.early.pop_front_if(|early| is_loaded || early.until <= now)
-        {
-            let taken =
-                tenure.as_mut().ok_or_else(not_loaded).and_then(|tenure| tenure.request(to, &client, &command, cx));
-            cx.actions.extend(taken.err().map(|error| Action::Reply { to, response: error.to_response() }));
+impl From<PopEffect> for Action {
+    fn from(effect: PopEffect) -> Action {
+        match effect {
+            PopEffect::Reply { to, response } => Action::Reply { to, response },
+            PopEffect::Scan(scan) => Action::Scan(scan),
+            PopEffect::Append { messages, written } => Action::Append { messages, then: AfterAppend::Pop(written) },
         }
     }
 }

@@ -1,4 +1,5 @@
 use super::*;
+use crate::broker::engine::action::Action;
 use crate::broker::engine::event::Event;
 use crate::broker::ha::member_group::Members;
 use crate::broker::offsets::TopicGroup;
@@ -134,8 +135,8 @@ fn an_acting_slave_starts_an_unlisted_group_at_the_offset_read_from_disk() {
     let queue = GroupQueue { pair: TopicGroup { topic: "t".into(), group: "g".into() }, id: QueueId(0) };
     let Core { pops, turn, catalogue, consumption, stats, .. } = &mut bench.machine.core;
     assert!(catalogue.groups.get("g").is_none());
-    let mut actions = Vec::new();
-    let mut cx = Context { turn, catalogue, consumption, stats, actions: &mut actions };
+    let (offsets, filters) = (&mut consumption.offsets, &mut consumption.filters);
+    let mut cx = Context { turn, catalogue, offsets, filters, stats, effects: &mut Vec::<Action>::new() };
     pops.tenure.as_mut().unwrap().start_at(&queue, QueueOffset(1), &mut cx);
     assert_eq!(shown(&pop(bench, &[])), "b");
 }
