@@ -227,7 +227,7 @@ impl Core {
             Event::RecordRead { then, record } => self.record_read(then, record, actions),
             Event::TransactionsRead(found) => transactions::handler::found(self, *found, actions),
             Event::RecallLookedUp { recall, fate } => recall::looked_up(self, recall, fate, actions),
-            Event::LiteRead(found) => lite::found(self, *found, actions),
+            Event::LiteRead(found) => lite::handler::found(self, *found, actions),
             Event::ReplyPushed { reply, answer } => {
                 reply_pushed(&self.leadership, &mut self.stats, &self.turn, reply, answer, actions)
             }
@@ -287,7 +287,7 @@ impl Core {
             AfterAppend::Marker { term } => self.marked(now, term, result, actions),
             AfterAppend::Table { number, answers } => self.change_appended(now, number, answers, result, actions),
             AfterAppend::Pop(written) => pop::handler::appended(self, written, result, actions),
-            AfterAppend::LiteJournal => lite::journal_appended(&self.turn, result),
+            AfterAppend::LiteJournal => lite::handler::journal_appended(&self.turn, result),
             AfterAppend::Offsets { table } => {
                 if result.is_err() {
                     log_offsets_again(&mut self.consumption, &mut self.leadership, &self.turn, &table);
@@ -357,7 +357,7 @@ impl Core {
         self.answer_early(now, actions);
         transactions::handler::upkeep(self, actions);
         pop::handler::upkeep(self, actions);
-        lite::upkeep(self, actions);
+        lite::handler::upkeep(self, actions);
         self.leadership.ask_for_ends(&self.turn, actions);
         keep_timers(&self.catalogue, &mut self.schedule, &self.leadership, &self.turn, actions);
         if self.leadership.begins_deliveries(&self.turn) {
@@ -429,7 +429,7 @@ impl Core {
 
     fn connection_closed(&mut self, connection: ConnectionId, actions: &mut Vec<Action>) {
         self.clients.producers.closed(connection);
-        lite::closed(self, Some(connection), actions);
+        lite::handler::closed(self, Some(connection), actions);
         let changed = self.clients.consumers.closed(connection);
         notify(&self.catalogue, &self.turn, &changed, actions);
         self.pops.closed(connection, &self.turn, actions);
@@ -499,8 +499,8 @@ impl Core {
 
     fn arrived(&mut self, now: Millis, arrivals: Vec<Arrival>, actions: &mut Vec<Action>) {
         for arrival in arrivals {
-            if lite::is_lite_or_journal(&arrival.topic) {
-                lite::arrived(self, &arrival);
+            if lite::handler::is_lite_or_journal(&arrival.topic) {
+                lite::handler::arrived(self, &arrival);
                 continue;
             }
             if inherits_topics(&self.catalogue) {
@@ -547,7 +547,7 @@ impl Core {
         self.raft_event(now, raft::Event::Broken { reason: "the broker stops".to_owned() }, actions);
         self.replica_ends(actions);
         self.pops.stopping(&self.turn, actions);
-        lite::closed(self, None, actions);
+        lite::handler::closed(self, None, actions);
         self.release_waiting(actions);
     }
 

@@ -6,16 +6,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::LiteEffect;
 use super::attributes;
 use super::attributes::Group;
 use super::{Lite, Parts, What};
-use crate::broker::engine::action::Action;
 use crate::broker::engine::event::Event;
 use crate::broker::engine::request::{RequestId, ok};
 use crate::broker::engine::scan::Scan;
 use crate::broker::error::Error;
 use crate::broker::offsets::TopicGroup;
-use crate::broker::requests::Outcome;
 use crate::protocol::command::Command;
 use crate::protocol::headers::pop::{AckRequest, ChangeInvisibleRequest, ChangeInvisibleResponse, ExactHandle};
 use crate::protocol::ids::{Millis, QueueOffset};
@@ -100,32 +99,32 @@ fn delivery_is_over() -> Error {
 }
 
 impl Lite {
-    /// An ack that comes twice or too late is no error, as in Java.
+    /// An ack that comes twice or too late is no error, as in Java. Returns `None` if the response follows a read.
     pub(super) fn acknowledge(
         &mut self,
         parts: &mut Parts<'_>,
         to: RequestId,
         header: &AckRequest<'_>,
-    ) -> Result<Outcome, Error> {
+    ) -> Result<Option<Command>, Error> {
         let group = Group::bound_to(parts.catalogue, header.consumer_group, header.topic)?;
         let delivery =
             Delivery::new(parts, &group, (header.topic, header.lite_topic), (header.offset, header.extra_info))?;
         let Delivery { pair, offset, pop_time } = &delivery;
         if self.leases.get(pair).is_some() {
             self.change_lease(parts, pair, None, |lease| lease.held.retain(|held| !held.is(*offset, *pop_time)));
-            return Ok(ok().into());
+            return Ok(Some(ok()));
         }
         let is_done = parts.offsets.committed(pair, LITE_QUEUE).is_some_and(|committed| *offset < committed);
         if is_done || !self.inherited.includes(&delivery) {
-            return Ok(ok().into());
+            return Ok(Some(ok()));
         }
         // A change of owner under the previous leader may have ended the delivery.
         if group.is_exclusive() || group.rewinds_on_unsubscribe() {
             return Err(delivery_is_over());
         }
         let serial = parts.turn.view.lite_serial(&pair.topic);
-        parts.actions.push(Action::Scan(Arc::new(InheritedAck { to, delivery, serial })));
-        Ok(Outcome::Later)
+        parts.effects.push(LiteEffect::Scan(Arc::new(InheritedAck { to, delivery, serial })));
+        Ok(None)
     }
 
     /// Only the ack of the next message in order can count: there is no lease that could remember the others.
@@ -149,7 +148,7 @@ impl Lite {
             Ok(_) => delivery_is_over().to_response(),
             Err(reason) => Error::Read { reason }.to_response(),
         };
-        parts.actions.push(Action::Reply { to, response });
+        parts.effects.push(LiteEffect::Reply { to, response });
     }
 
     pub(super) fn postpone(&mut self, parts: &mut Parts<'_>, command: &Command) -> Result<Command, Error> {

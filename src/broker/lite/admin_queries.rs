@@ -5,16 +5,15 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
+use super::LiteEffect;
 use super::attributes;
 use super::attributes::Group;
 use super::subscriptions::Consumer;
 use super::{Lite, Parts, What};
-use crate::broker::engine::action::Action;
 use crate::broker::engine::event::Event;
 use crate::broker::engine::request::{RequestId, ok, ok_json};
 use crate::broker::engine::scan::Scan;
 use crate::broker::error::Error;
-use crate::broker::requests::Outcome;
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::headers::lite::LiteInfoRequest;
@@ -44,22 +43,28 @@ enum Lacks {
 }
 
 impl Lite {
-    pub(super) fn inform(&mut self, parts: &mut Parts<'_>, to: RequestId, command: &Command) -> Result<Outcome, Error> {
+    /// Returns `None` if the response follows a read.
+    pub(super) fn inform(
+        &mut self,
+        parts: &mut Parts<'_>,
+        to: RequestId,
+        command: &Command,
+    ) -> Result<Option<Command>, Error> {
         let asked = LiteInfoRequest::decode(&command.ext)?;
         let (body, lacks) = match command.code {
-            request::GET_BROKER_LITE_INFO => return Ok(ok_json(&self.of_broker(parts)).into()),
-            request::GET_PARENT_TOPIC_INFO => return Ok(ok_json(&of_parent(parts, asked.topic)?).into()),
-            request::GET_LITE_CLIENT_INFO => return Ok(ok_json(&self.of_client(parts, &asked)?).into()),
+            request::GET_BROKER_LITE_INFO => return Ok(Some(ok_json(&self.of_broker(parts)))),
+            request::GET_PARENT_TOPIC_INFO => return Ok(Some(ok_json(&of_parent(parts, asked.topic)?))),
+            request::GET_LITE_CLIENT_INFO => return Ok(Some(ok_json(&self.of_client(parts, &asked)?))),
             request::GET_LITE_TOPIC_INFO => self.of_lite_topic(parts, &asked)?,
             request::GET_LITE_GROUP_INFO => of_group(parts, &asked)?,
             _ => {
                 parent_of(parts, asked.group)?;
                 self.subscriptions.hint_group(asked.group);
-                return Ok(ok().into());
+                return Ok(Some(ok()));
             }
         };
-        parts.actions.push(Action::Scan(Arc::new(Report { to, body, lacks })));
-        Ok(Outcome::Later)
+        parts.effects.push(LiteEffect::Scan(Arc::new(Report { to, body, lacks })));
+        Ok(None)
     }
 
     fn of_broker(&self, parts: &Parts<'_>) -> Value {

@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
+use super::LiteEffect;
 use super::{Lite, Parts, What, attributes, journal};
-use crate::broker::engine::action::Action;
 use crate::broker::engine::event::Event;
 use crate::broker::engine::scan::Scan;
 use crate::protocol::ids::{Millis, Moment, QueueOffset};
@@ -84,7 +84,7 @@ impl Lite {
             mortal.map(|(name, life)| (Arc::clone(name), now.wall.plus(-life.max(options.life_millis_min)))).collect();
         if !parents.is_empty() {
             self.sweeps.is_running = true;
-            parts.actions.push(Action::Scan(Arc::new(Sweep { term: self.term, parents })));
+            parts.effects.push(LiteEffect::Scan(Arc::new(Sweep { term: self.term, parents })));
         }
     }
 

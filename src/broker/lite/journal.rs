@@ -15,10 +15,10 @@ use std::sync::Arc;
 
 use smallvec::smallvec;
 
+use super::LiteEffect;
 use super::evictions::{Evictions, LITE_EVICTIONS};
 use super::subscriptions::Queues;
 use super::{Lite, Parts, What};
-use crate::broker::engine::action::{Action, AfterAppend};
 use crate::broker::engine::event::Event;
 use crate::broker::engine::internal_messages::system_message;
 use crate::broker::engine::scan::Scan;
@@ -107,7 +107,7 @@ pub(super) fn write(parts: &mut Parts<'_>, queue: QueueId, lines: impl IntoItera
     for body in bodies {
         let message = system_message(LITE_JOURNAL, turn.time.wall, turn.store_host(), String::new(), body.into());
         let messages = Append { messages: smallvec![NewMessage { queue, ..message }] };
-        parts.actions.push(Action::Append { messages, then: AfterAppend::LiteJournal });
+        parts.effects.push(LiteEffect::AppendJournal(messages));
     }
 }
 
@@ -208,7 +208,11 @@ impl Lite {
         }
         if from < end || with_evictions {
             journal.replay = Replay::Reading;
-            parts.actions.push(Action::Scan(Arc::new(Read { term: self.term, from: from.min(end), with_evictions })));
+            parts.effects.push(LiteEffect::Scan(Arc::new(Read {
+                term: self.term,
+                from: from.min(end),
+                with_evictions,
+            })));
         } else {
             (journal.replay, journal.next) = (Replay::Done, Some(end));
         }

@@ -19,7 +19,7 @@
 
 mod ack;
 mod admin_queries;
-mod attributes;
+pub(crate) mod attributes;
 mod evictions;
 mod expiry;
 pub(crate) mod handler;
@@ -34,22 +34,23 @@ mod subscriptions;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use super::engine::action::Action;
 use super::engine::context::Turn;
 use super::engine::event::Event;
+use super::engine::scan::Scan;
 use super::metadata::Catalogue;
 use super::metrics::stats::Stats;
 use super::offsets::{ConsumerOffsets, InFlight, TopicGroup};
+use crate::broker::engine::effects::Effects;
 use crate::broker::engine::request::RequestId;
+use crate::broker::error::Error;
 use crate::broker::offsets::reset_plan::OffsetSearch;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Moment, QueueId};
-use crate::store::LITE_QUEUE;
-
-pub(super) use attributes::route;
-pub(super) use handler::admin::{clone_offsets, delete_group, delete_parent, is_bound, reset_offsets};
-pub(super) use handler::{arrived, closed, found, is_lite_or_journal, is_meant, journal_appended, request, upkeep};
+use crate::protocol::lite;
+use crate::remoting::ConnectionId;
+use crate::store::{Append, LITE_QUEUE};
 
 /// What a broker knows of the consumers of lite topics.
 #[derive(Default)]
@@ -89,6 +90,47 @@ impl Lite {
         let poll = self.polls.next_deadline().map(|until| until.plus(self.poll_grace_millis()));
         [poll, self.leases.next_deadline(), self.journal.next_deadline()].into_iter().flatten().min()
     }
+
+    /// The broker begins or ceases to serve consumers. Nothing in memory outlasts that.
+    fn begin_term(&mut self, parts: &mut Parts<'_>, is_serving: bool) {
+        self.release(parts, None);
+        let mut clock = self.leases.clock;
+        clock.tick();
+        *self = Lite { term: self.term + 1, is_serving, ..Lite::default() };
+        self.leases.clock = clock;
+        if is_serving {
+            let now = parts.turn.time;
+            self.journal = journal::Journal::begin(&parts.turn.view, now.steady);
+            self.inherited = ack::InheritedHandles::before(self.leases.clock.read(now.wall));
+            self.replay(parts);
+        }
+    }
+
+    /// Answers the waiting requests of one connection, or all.
+    fn release(&mut self, parts: &mut Parts<'_>, connection: Option<ConnectionId>) {
+        let is_meant = |of: ConnectionId| connection.is_none_or(|closed| closed == of);
+        self.polls.release(parts, |_, poll| is_meant(poll.connection));
+        for request in self.deferred.extract_if(.., |request| is_meant(request.connection)) {
+            parts.effects.push(LiteEffect::Reply { to: request.to, response: not_serving(parts.turn).to_response() });
+        }
+    }
+
+    /// Forgets silent clients, and the leases that nobody is left to take.
+    pub(super) fn housekeeping(&mut self, turn: &Turn) {
+        let (now, limit) = (turn.time.steady, turn.config.lite.silence_millis);
+        self.subscriptions.housekeeping(|subscriber| now.since(subscriber.heard.steady) > limit);
+        let abandoned = self.leases.pairs().filter(|pair| {
+            !self.leases.blocks(pair, now) && self.subscriptions.consumers_of(&pair.topic, Some(&pair.group)).is_empty()
+        });
+        for pair in abandoned.cloned().collect::<Vec<_>>() {
+            self.leases.revoke(&pair);
+        }
+    }
+
+    /// The leases of a topic that is deleted go with it. Subscriptions stay, as they do when a lite topic expires.
+    pub(super) fn forget_topic(&mut self, topic: &str) {
+        self.leases.revoke_all(|pair| lite::topic_of(&pair.topic) == topic);
+    }
 }
 
 /// The other parts that lite topics need.
@@ -97,7 +139,7 @@ struct Parts<'a> {
     catalogue: &'a Catalogue,
     offsets: &'a mut ConsumerOffsets,
     stats: &'a mut Stats,
-    actions: &'a mut Vec<Action>,
+    effects: &'a mut dyn Effects<LiteEffect>,
 }
 
 /// The end of a read.
@@ -129,4 +171,33 @@ impl From<What> for Event {
     fn from(what: What) -> Event {
         Event::LiteRead(Box::new(Found(what)))
     }
+}
+
+fn not_serving(turn: &Turn) -> Error {
+    Error::SlaveNotWritable { broker: turn.identity.name.clone() }
+}
+
+/// What the state of lite topics asks the broker to do.
+#[derive(Debug)]
+pub enum LiteEffect {
+    /// Respond to a request.
+    Reply {
+        /// The request.
+        to: RequestId,
+        /// Its response.
+        response: Command,
+    },
+    /// Read the store outside the turn.
+    Scan(Arc<dyn Scan>),
+    /// Append a record to the journal of lite topics. No request waits for it.
+    AppendJournal(Append),
+    /// Find the offsets of a time in the queues of the parent topic, to finish an offset reset.
+    FindOffsets(Box<OffsetSearch>),
+    /// Send a one-way request to a client.
+    Push {
+        /// The client's connection.
+        to: ConnectionId,
+        /// The request.
+        command: Command,
+    },
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::LiteEffect;
 use super::{Lite, Parts, What};
-use crate::broker::engine::action::Action;
 use crate::broker::engine::event::Event;
 use crate::broker::engine::scan::Scan;
 use crate::broker::error::Error;
@@ -99,7 +99,7 @@ impl Lite {
                 self.move_to(parts, &pair(queue), offset);
             }
         }
-        parts.actions.push(Action::FindOffsets { search: Box::new(search) });
+        parts.effects.push(LiteEffect::FindOffsets(Box::new(search)));
         Ok(())
     }
 

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::LiteEffect;
 use super::inflight::{Held, Lease};
 use super::ready_queues::Listing;
 use super::subscriptions::{Attempt, Consumer};
 use super::{Lite, Parts, What};
-use crate::broker::engine::action::Action;
 use crate::broker::engine::event::Event;
 use crate::broker::engine::request::RequestId;
 use crate::broker::engine::scan::Scan;
@@ -100,7 +100,7 @@ impl Polls {
 
 fn nothing(parts: &mut Parts<'_>, poll: &Poll) {
     let response = poll.answer(response::POLLING_TIMEOUT, parts.turn.time.wall, None);
-    parts.actions.push(Action::Reply { to: poll.to, response });
+    parts.effects.push(LiteEffect::Reply { to: poll.to, response });
 }
 
 /// What a poll has leased: queues, each from where and how many.
@@ -167,7 +167,7 @@ impl Lite {
         }
         while let Some(wildcard) = self.subscriptions.unlisted.pop_first() {
             self.listings += 1;
-            parts.actions.push(Action::Scan(Arc::new(Listing { term: self.term, wildcard })));
+            parts.effects.push(LiteEffect::Scan(Arc::new(Listing { term: self.term, wildcard })));
         }
         let stop = self.examined + EXAMINED_PER_TURN_MAX;
         while self.journal.is_replayed()
@@ -180,7 +180,7 @@ impl Lite {
                     self.polls.insert(&consumer, grant.poll);
                     break;
                 }
-                parts.actions.push(Action::Scan(Arc::new(grant)));
+                parts.effects.push(LiteEffect::Scan(Arc::new(grant)));
             }
             if self.examined == stop {
                 self.subscriptions.roused.insert(consumer);
@@ -261,7 +261,7 @@ impl Lite {
             Ok(runs) => runs,
             Err(reason) => {
                 let response = Error::Read { reason }.to_response();
-                return parts.actions.push(Action::Reply { to: poll.to, response });
+                return parts.effects.push(LiteEffect::Reply { to: poll.to, response });
             }
         };
         let pop_time = self.leases.clock.read(now.wall);
@@ -288,7 +288,7 @@ impl Lite {
         parts.stats.got.add(now.steady, counts.len() as u64);
         let response =
             Command { body: body.into(), ..poll.answer(response::SUCCESS, pop_time, Some(&counts.join(";"))) };
-        parts.actions.push(Action::Reply { to: poll.to, response });
+        parts.effects.push(LiteEffect::Reply { to: poll.to, response });
     }
 
     /// Changes the lease of a group, if there is one and it is that `of` a poll; the group's offset follows it.

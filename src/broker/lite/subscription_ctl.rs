@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::LiteEffect;
 use super::attributes;
 use super::attributes::Group;
 use super::evictions::LITE_EVICTIONS;
@@ -9,7 +10,6 @@ use super::offset_reset;
 use super::offset_reset::{Positions, REWIND};
 use super::subscriptions::{Consumer, Origin, Queues};
 use super::{Lite, Parts, What, journal};
-use crate::broker::engine::action::Action;
 use crate::broker::engine::event::Event;
 use crate::broker::engine::request::{RequestId, ok};
 use crate::broker::engine::scan::Scan;
@@ -69,7 +69,7 @@ impl Lite {
             return self.deferred.push(request);
         }
         if request.positions.is_empty() && request.changes.iter().any(|change| start_time(change).is_some()) {
-            return parts.actions.push(Action::Scan(Arc::new(request)));
+            return parts.effects.push(LiteEffect::Scan(Arc::new(request)));
         }
         let none = Positions::new();
         let outcome = request.changes.iter().enumerate().try_for_each(|(index, change)| {
@@ -77,7 +77,7 @@ impl Lite {
         });
         journal::write(parts, LITE_EVICTIONS, self.evictions.take_unlogged());
         let response = outcome.map_or_else(|error| error.to_response(), |()| ok());
-        parts.actions.push(Action::Reply { to: request.to, response });
+        parts.effects.push(LiteEffect::Reply { to: request.to, response });
     }
 
     fn change_subscription(
@@ -149,7 +149,7 @@ impl Lite {
     /// request, which is known to be recent.
     fn admit_from_list(&self, parts: &mut Parts<'_>, to: ConnectionId, consumer: &Consumer, queue: &Arc<str>) -> bool {
         if self.evictions.contains(consumer, queue) {
-            parts.actions.extend(eviction_notice(to, consumer, queue));
+            parts.effects.extend(eviction_notice(to, consumer, queue));
             return false;
         }
         self.subscriptions.holders(queue, Some(&consumer.group)).iter().all(|(_, origin)| *origin == Origin::List)
@@ -161,7 +161,7 @@ impl Lite {
         others.retain(|(other, _)| other != taker);
         for (other, _) in &others {
             let connection = self.subscriptions.subscribers.get(other).map(|subscriber| subscriber.connection);
-            parts.actions.extend(connection.and_then(|to| eviction_notice(to, other, queue)));
+            parts.effects.extend(connection.and_then(|to| eviction_notice(to, other, queue)));
             self.subscriptions.remove(other, queue);
             self.evictions.add(other, queue);
         }
@@ -169,12 +169,12 @@ impl Lite {
     }
 }
 
-fn eviction_notice(to: ConnectionId, consumer: &Consumer, queue: &str) -> Option<Action> {
+fn eviction_notice(to: ConnectionId, consumer: &Consumer, queue: &str) -> Option<LiteEffect> {
     let (_, lite_topic) = lite::split(queue)?;
     let mut command = Command { code: request::NOTIFY_UNSUBSCRIBE_LITE, ..Command::default() };
     UnsubscribeLite { lite_topic, consumer_group: &consumer.group, client_id: &consumer.client }
         .encode(&mut command.ext);
-    Some(Action::Push { to, command })
+    Some(LiteEffect::Push { to, command })
 }
 
 fn wanted(group: &Group<'_>, change: &LiteSubscription) -> Result<Queues, Error> {

@@ -106,8 +106,8 @@ impl Core {
             request::SEND_REPLY_MESSAGE | request::SEND_REPLY_MESSAGE_V2 => {
                 return later(self.reply(now, to, from, command, actions));
             }
-            _ if super::lite::is_meant(command) => {
-                return super::lite::request(self, to, from.connection, command, actions);
+            _ if super::lite::handler::is_meant(command) => {
+                return super::lite::handler::request(self, to, from.connection, command, actions);
             }
             request::END_TRANSACTION | request::RESUME_CHECK_HALF_MESSAGE => {
                 return super::transactions::handler::handle(

@@ -71,8 +71,8 @@ impl Core {
             queues: queue.map_or_else(|| (0..config.read_queue_nums).map(QueueId).collect(), |queue| vec![queue]),
             time: Some(header.timestamp).filter(|time| time.0 >= 0),
         };
-        if lite::is_bound(&self.catalogue, group, topic) {
-            return lite::reset_offsets(search, queue.is_some(), actions);
+        if lite::handler::admin::is_bound(&self.catalogue, group, topic) {
+            return lite::handler::admin::reset_offsets(search, queue.is_some(), actions);
         }
         match (queue, header.offset.filter(|offset| offset.0 != -1)) {
             (Some(queue), Some(offset)) => {

@@ -9,12 +9,11 @@ use crate::broker::error::Error;
 use crate::broker::lite::ack::InheritedHandles;
 use crate::broker::lite::evictions::LITE_EVICTIONS;
 use crate::broker::lite::offset_reset::Reset;
-use crate::broker::lite::{Lite, attributes, journal};
+use crate::broker::lite::{attributes, journal};
 use crate::broker::metadata::Catalogue;
 use crate::broker::offsets::reset_plan::OffsetSearch;
 use crate::broker::requests::Outcome;
 use crate::protocol::headers::group_admin::CloneGroupOffsetRequest;
-use crate::protocol::lite;
 use crate::store::{LITE_DELETIONS, LiteDeletion};
 
 /// Whether a group consumes a topic through its lite topics.
@@ -71,12 +70,5 @@ pub(in crate::broker) fn delete_parent(core: &mut Core, topic: &str, actions: &m
     if is_parent && core.leadership.in_group().is_none() {
         let (_, parts) = &mut split(core, actions);
         journal::write(parts, LITE_DELETIONS, [LiteDeletion::Parent(topic).to_string()]);
-    }
-}
-
-impl Lite {
-    /// The leases of a topic that is deleted go with it. Subscriptions stay, as they do when a lite topic expires.
-    pub(in crate::broker) fn forget_topic(&mut self, topic: &str) {
-        self.leases.revoke_all(|pair| lite::topic_of(&pair.topic) == topic);
     }
 }

@@ -4,15 +4,15 @@ pub(crate) mod admin;
 
 use std::sync::Arc;
 
-use super::ack::InheritedHandles;
+use super::LiteEffect;
 use super::attributes;
 use super::attributes::Group;
-use super::journal::Journal;
+use super::not_serving;
 use super::pop::Poll;
 use super::subscription_ctl::SubscriptionRequest;
 use super::subscriptions::Consumer;
 use super::{Found, Lite, Parts, What};
-use crate::broker::engine::action::Action;
+use crate::broker::engine::action::{Action, AfterAppend};
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::request::RequestId;
@@ -37,53 +37,11 @@ const POLL_MILLIS_MAX: i64 = 120_000;
 pub(super) fn split<'a>(core: &'a mut Core, actions: &'a mut Vec<Action>) -> (&'a mut Lite, Parts<'a>) {
     let Core { lite, turn, catalogue, consumption, stats, leadership, .. } = core;
     let is_serving = leadership.begins_deliveries(turn);
-    let mut parts = Parts { turn, catalogue, offsets: &mut consumption.offsets, stats, actions };
+    let mut parts = Parts { turn, catalogue, offsets: &mut consumption.offsets, stats, effects: actions };
     if lite.is_serving != is_serving {
         lite.begin_term(&mut parts, is_serving);
     }
     (lite, parts)
-}
-
-impl Lite {
-    /// The broker begins or ceases to serve consumers. Nothing in memory outlasts that.
-    fn begin_term(&mut self, parts: &mut Parts<'_>, is_serving: bool) {
-        self.release(parts, None);
-        let mut clock = self.leases.clock;
-        clock.tick();
-        *self = Lite { term: self.term + 1, is_serving, ..Lite::default() };
-        self.leases.clock = clock;
-        if is_serving {
-            let now = parts.turn.time;
-            self.journal = Journal::begin(&parts.turn.view, now.steady);
-            self.inherited = InheritedHandles::before(self.leases.clock.read(now.wall));
-            self.replay(parts);
-        }
-    }
-
-    /// Answers the waiting requests of one connection, or all.
-    fn release(&mut self, parts: &mut Parts<'_>, connection: Option<ConnectionId>) {
-        let is_meant = |of: ConnectionId| connection.is_none_or(|closed| closed == of);
-        self.polls.release(parts, |_, poll| is_meant(poll.connection));
-        for request in self.deferred.extract_if(.., |request| is_meant(request.connection)) {
-            parts.actions.push(Action::Reply { to: request.to, response: not_serving(parts.turn).to_response() });
-        }
-    }
-
-    /// Forgets silent clients, and the leases that nobody is left to take.
-    pub(in crate::broker) fn housekeeping(&mut self, turn: &Turn) {
-        let (now, limit) = (turn.time.steady, turn.config.lite.silence_millis);
-        self.subscriptions.housekeeping(|subscriber| now.since(subscriber.heard.steady) > limit);
-        let abandoned = self.leases.pairs().filter(|pair| {
-            !self.leases.blocks(pair, now) && self.subscriptions.consumers_of(&pair.topic, Some(&pair.group)).is_empty()
-        });
-        for pair in abandoned.cloned().collect::<Vec<_>>() {
-            self.leases.revoke(&pair);
-        }
-    }
-}
-
-fn not_serving(turn: &Turn) -> Error {
-    Error::SlaveNotWritable { broker: turn.identity.name.clone() }
 }
 
 /// Whether a request is about lite topics.
@@ -109,7 +67,7 @@ pub(in crate::broker) fn request(
 ) -> Result<Outcome, Error> {
     let (lite, parts) = &mut split(core, actions);
     match command.code {
-        request::GET_BROKER_LITE_INFO..=request::TRIGGER_LITE_DISPATCH => lite.inform(parts, to, command),
+        request::GET_BROKER_LITE_INFO..=request::TRIGGER_LITE_DISPATCH => lite.inform(parts, to, command).map(outcome),
         _ if !lite.is_serving => Err(not_serving(parts.turn)),
         request::POP_LITE_MESSAGE => {
             let header = PopLiteRequest::decode(&command.ext)?;
@@ -118,7 +76,7 @@ pub(in crate::broker) fn request(
             lite.poll(parts, consumer, poll);
             Ok(Outcome::Later)
         }
-        request::ACK_MESSAGE => lite.acknowledge(parts, to, &AckRequest::decode(&command.ext)?),
+        request::ACK_MESSAGE => lite.acknowledge(parts, to, &AckRequest::decode(&command.ext)?).map(outcome),
         request::CHANGE_MESSAGE_INVISIBLETIME => Ok(lite.postpone(parts, command)?.into()),
         _ => {
             let changes = body::body::<LiteSubscriptions>(command)?.subscription_set;
@@ -208,10 +166,10 @@ pub(in crate::broker) fn found(core: &mut Core, Found(what): Found, actions: &mu
     match what {
         What::Popped(popped) => lite.popped(parts, popped),
         What::InheritedAck(ack, is_same_message) => lite.acknowledge_inherited(parts, ack, is_same_message),
-        What::Answer(to, response) => parts.actions.push(Action::Reply { to, response: *response }),
+        What::Answer(to, response) => parts.effects.push(LiteEffect::Reply { to, response: *response }),
         What::Subscription(request) if lite.is_serving => lite.subscribe(parts, request),
         What::Subscription(SubscriptionRequest { to, .. }) => {
-            parts.actions.push(Action::Reply { to, response: not_serving(parts.turn).to_response() });
+            parts.effects.push(LiteEffect::Reply { to, response: not_serving(parts.turn).to_response() });
         }
         What::Reset(search, found) => {
             let to = search.to;
@@ -220,7 +178,7 @@ pub(in crate::broker) fn found(core: &mut Core, Found(what): Found, actions: &mu
                 Ok(_) => Err(not_serving(parts.turn)),
                 Err(reason) => Err(Error::Read { reason }),
             };
-            parts.actions.extend(outcome.err().map(|error| Action::Reply { to, response: error.to_response() }));
+            parts.effects.extend(outcome.err().map(|error| LiteEffect::Reply { to, response: error.to_response() }));
         }
         What::Expired(term, _) | What::Replayed(term, _) | What::Listed(term, ..) if term != lite.term => {}
         What::Expired(_, queues) => lite.expire(parts, queues),
@@ -259,4 +217,20 @@ pub(in crate::broker) fn upkeep(core: &mut Core, actions: &mut Vec<Action>) {
 pub(in crate::broker) fn closed(core: &mut Core, connection: Option<ConnectionId>, actions: &mut Vec<Action>) {
     let (lite, parts) = &mut split(core, actions);
     lite.release(parts, connection);
+}
+
+fn outcome(response: Option<Command>) -> Outcome {
+    response.map_or(Outcome::Later, Outcome::from)
+}
+
+impl From<LiteEffect> for Action {
+    fn from(effect: LiteEffect) -> Action {
+        match effect {
+            LiteEffect::Reply { to, response } => Action::Reply { to, response },
+            LiteEffect::Scan(scan) => Action::Scan(scan),
+            LiteEffect::AppendJournal(messages) => Action::Append { messages, then: AfterAppend::LiteJournal },
+            LiteEffect::FindOffsets(search) => Action::FindOffsets { search },
+            LiteEffect::Push { to, command } => Action::Push { to, command },
+        }
+    }
 }

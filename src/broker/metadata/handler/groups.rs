@@ -83,7 +83,7 @@ pub(crate) fn delete_group(core: &mut Core, command: &Command, actions: &mut Vec
     // As in Java: nobody would find the offsets of its many queues again.
     let is_lite =
         core.catalogue.groups.get(group).is_some_and(|(_, known)| known.attributes.contains_key("lite.bind.topic"));
-    lite::delete_group(core, group, actions);
+    lite::handler::admin::delete_group(core, group, actions);
     let keeps_offsets = !header.clean_offset && !is_lite;
     let retry_topics = RetryTopics::of(core).deleting_group(&group.into(), keeps_offsets);
     remove_retry_topics(core, now, retry_topics, actions);
@@ -175,7 +175,7 @@ pub(crate) fn clone_group_offset(
     }
     core.pops.offsets_replaced();
     if source != target {
-        lite::clone_offsets(core, &header, actions);
+        lite::handler::admin::clone_offsets(core, &header, actions);
     }
     Ok(Answer::changed(ConfigFile::offsets(&core.turn.config.store), ok()))
 }

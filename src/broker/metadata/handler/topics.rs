@@ -59,7 +59,7 @@ impl Core {
         }
         check_no_system_topic(&self.catalogue, name)?;
         self.catalogue.check_open(&self.turn, name)?;
-        lite::delete_parent(self, name, actions);
+        lite::handler::admin::delete_parent(self, name, actions);
         let topics = RetryTopics::of(self).deleting_topic(&name.into());
         let (named, retry_topics): (Vec<_>, Vec<_>) = topics.into_iter().partition(|topic| **topic == *name);
         let needs_tombstone = self.leadership.log.member.is_none() && !named.is_empty();

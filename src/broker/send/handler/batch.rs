@@ -46,7 +46,7 @@ pub(crate) fn route(
         return Err(Error::MessageIllegal { reason: "a batch cannot hold a message of a transaction".to_owned() });
     }
     let level = directives.delay_level;
-    crate::broker::lite::route(turn, config, &mut text)?;
+    crate::broker::lite::attributes::route(turn, config, &mut text)?;
     handler::delay(schedule, level, &mut message.topic, &mut message.queue, &mut text);
     message.properties = text.into();
     enqueue::hold(turn, message).map(drop)

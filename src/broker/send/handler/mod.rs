@@ -103,7 +103,7 @@ impl Core {
         let is_half = crate::broker::transactions::handler::begins(header, &directives)?;
         let mut asked = if header.queue_id.0 < 0 { self.next_queue(config.write_queue_nums) } else { header.queue_id };
         let mut properties = with_room_for_brokers(&self.turn, given);
-        crate::broker::lite::route(&self.turn, config, &mut properties)?;
+        crate::broker::lite::attributes::route(&self.turn, config, &mut properties)?;
         let dead = redirect_retry(
             &mut self.catalogue,
             &self.clients,
