@@ -78,7 +78,7 @@ pub use self::{
     engine::{action, change_counter as changes, consumption, context as turn, core, event, machine, scan},
     ha::{
         self as leadership, acting_master::escape, controller_mode as controlled, dledger as raft,
-        member_group as group, replication::handler as replicas, replication::handler::slave as copying,
+        member_group as group, replication::handler::slave as copying, replication::links as replicas,
     },
     metadata as catalogue,
     metrics::{snapshot, stages, stats},

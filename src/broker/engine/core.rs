@@ -37,7 +37,8 @@ use crate::broker::ha::dledger::handler::deferred_offset_queries::{Early, early_
 use crate::broker::ha::dledger::handler::metadata::{inherit_topic, inherits_topics, open_topics, write_changes};
 use crate::broker::ha::dledger::handler::offsets::log_offsets_again;
 use crate::broker::ha::replication::catch_up::CatchUp;
-use crate::broker::ha::replication::handler::Replicas;
+use crate::broker::ha::replication::handler::other_copies;
+use crate::broker::ha::replication::links::Replicas;
 use crate::broker::ha::replication::queue_ends::Ends;
 use crate::broker::lite::Lite;
 use crate::broker::metadata::Catalogue;
@@ -160,8 +161,10 @@ impl Core {
         delays.load(time, loaded.delay_offsets.as_deref(), range).map_err(in_file(ConfigFile::DelayOffsets))?;
         let unique_ids = UniqueIds::new(config.addresses.client, seed);
         let initial_end = view.log_range().1;
+        let part = Part::new(&config, (&loaded.slaves, loaded.awaited.as_ref()));
         let leadership = Leadership {
-            part: Part::new(&config, initial_end, (&loaded.slaves, loaded.awaited.as_ref())),
+            copies: other_copies(&config, &part, initial_end),
+            part,
             log: ReplicatedLog::new(EpochLog::new(loaded.epochs.clone(), Birth::new(now, seed))),
             replica: None,
             replicas: Replicas::default(),
@@ -358,7 +361,7 @@ impl Core {
         transactions::handler::upkeep(self, actions);
         pop::handler::upkeep(self, actions);
         lite::handler::upkeep(self, actions);
-        self.leadership.ask_for_ends(&self.turn, actions);
+        self.leadership.ends.ask_for_ends(&self.turn, actions);
         keep_timers(&self.catalogue, &mut self.schedule, &self.leadership, &self.turn, actions);
         if self.leadership.begins_deliveries(&self.turn) {
             self.schedule.delays.wake_for_retention(self.turn.time, self.turn.view.expiring());
@@ -409,7 +412,7 @@ impl Core {
             self.lite.next_deadline(),
             self.leadership.replica().and_then(|replica| replica.next_deadline(self.turn.view.log_range().1)),
             early_deadline(&self.leadership, &self.early, &self.turn),
-            self.leadership.ends_deadline(),
+            self.leadership.ends.ends_deadline(),
             self.leadership.replicas.leaves_at,
         ];
         deadlines.into_iter().flatten().min().unwrap_or(self.housekept)
@@ -483,7 +486,7 @@ impl Core {
         match then {
             AfterCall::Joining { question } => self.joining_answered(now, question, answer, actions),
             AfterCall::Lock { to } => lock::voted(&mut self.clients, &self.leadership, &self.turn, to, answer, actions),
-            AfterCall::QueueEnds => self.leadership.ends_answered(&self.turn, answer, actions),
+            AfterCall::QueueEnds => self.leadership.ends.ends_answered(&self.turn, answer, actions),
             AfterCall::Controlled(question) => self.replica_answered((question, answer), actions),
             AfterCall::Timers => answer.iter().for_each(|answer| timers_told(&mut self.schedule, answer)),
             AfterCall::Nothing => {}

@@ -18,13 +18,14 @@ pub mod replication;
 pub(crate) mod slave_sync;
 pub(crate) mod upstream;
 
+use crate::broker::ha::replication::divergence::OtherCopies;
+use crate::broker::ha::replication::links::Replicas;
 use crate::protocol::ids::{Moment, PhysicalOffset};
 use crate::quorum::ReplicatedLog;
 use acting_master::Part;
 use controller_mode::Replica;
 use dledger::handler::shutdown::Leaving;
 use replication::catch_up::CatchUp;
-use replication::handler::Replicas;
 use replication::queue_ends::Ends;
 
 /// A broker among those of its name.
@@ -40,6 +41,8 @@ pub struct Leadership {
     pub(super) replicas: Replicas,
     /// Whether a copy has all there is to copy.
     pub(super) catch_up: CatchUp,
+    /// What other brokers of this name may have that this master lacks.
+    pub(super) copies: OtherCopies,
     /// Where queues end whose messages a copy does not have.
     pub(super) ends: Ends,
     /// When the next record of consumer offsets may be written by the leader of a DLedger group.

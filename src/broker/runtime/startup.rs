@@ -291,7 +291,7 @@ pub fn open(
         tracing::warn!(broker = %config.identity, "{sentence}");
     }
     if is_slave && store.lacks_ends(&**disk) {
-        core.leadership.miss_ends();
+        core.leadership.ends.miss_ends();
     }
     if let Some(dledger) = &config.dledger {
         let lacks = match store.lacks_committed() {

@@ -18,11 +18,10 @@
 //! joins lets no follower in, and begins no epoch, before it has what its followers have.
 
 use crate::broker::pull::handler::master_is_back;
-use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset};
+use crate::protocol::ids::{BrokerId, Moment};
 
 use super::Leadership;
 use super::member_group::{Members, Presence};
-use super::replication::divergence::OtherCopies;
 use crate::broker::engine::action::Action;
 use crate::broker::engine::consumption::Consumption;
 use crate::broker::engine::context::Turn;
@@ -57,23 +56,15 @@ pub struct Part {
     pub(super) presence: Option<Presence>,
     /// The slaves of a master.
     pub(crate) slaves: Memory,
-    /// What they may have and a master has not.
-    pub(super) copies: OtherCopies,
 }
 
 impl Part {
-    /// Of a broker that has just started with a log up to `end`; a master with the slaves that it had, and those it waits for.
-    pub(crate) fn new(
-        config: &crate::config::Broker,
-        end: PhysicalOffset,
-        (known, awaited): (&Slaves, Option<&Slaves>),
-    ) -> Part {
+    /// Of a broker that has just started; a master with the slaves that it had, and those it waits for.
+    pub(crate) fn new(config: &crate::config::Broker, (known, awaited): (&Slaves, Option<&Slaves>)) -> Part {
         let awaited = Awaited { slaves: awaited.cloned().unwrap_or_default(), unnamed: !joins(config) };
         let waits = joins(config) || awaited.slaves != Slaves::default();
         let joining = waits.then(|| Joining::new(config.identity.id, awaited));
-        let is_master = config.dledger.is_none() && config.role != crate::config::Role::Slave;
-        let copies = OtherCopies::new(is_master && !waits && end.0 == 0 && known.ids.is_empty());
-        Part { joining, slaves: Memory::new(known.clone()), copies, ..Part::default() }
+        Part { joining, slaves: Memory::new(known.clone()), ..Part::default() }
     }
 
     /// Whether it takes part only after what [`joining`] does.

@@ -11,9 +11,6 @@
 
 use crate::protocol::ids::PhysicalOffset;
 
-use crate::broker::engine::context::Turn;
-use crate::broker::ha::Leadership;
-
 pub(crate) use super::catch_up_task::Asking;
 
 /// The broker that is copied, as far as known.
@@ -66,6 +63,10 @@ pub(crate) struct CatchUp {
 }
 
 impl CatchUp {
+    pub(crate) fn original(&self) -> Original {
+        self.original
+    }
+
     /// News of the other one. One that lives and is not followed may have what never comes here.
     pub(crate) fn heard(&mut self, original: Original, is_linked: bool) {
         self.original = original;
@@ -83,37 +84,6 @@ impl CatchUp {
             self.has_caught_up = behind <= 0 || self.has_caught_up && behind <= gap_max;
         }
         Copying { end, original: self.original, is_linked, has_caught_up: self.has_caught_up }
-    }
-}
-
-impl Leadership {
-    /// The broker that this one copies, as far as known.
-    pub(crate) fn original(&self) -> Original {
-        self.catch_up.original
-    }
-
-    /// The master has answered, or not.
-    pub(crate) fn original_heard(&mut self, original: Original) {
-        self.catch_up.heard(original, self.replicas.following.is_some());
-    }
-
-    /// How far this copy is; none of a broker that copies nobody.
-    pub fn copying(&mut self, turn: &Turn) -> Option<Copying> {
-        let is_linked = self.replicas.following.is_some();
-        let end = match &self.log.member {
-            _ if !turn.is_slave() => return None,
-            None => turn.durable(),
-            Some(member) => {
-                let committed = member.raft().leader_committed();
-                // What the group had before its leader was elected is committed with the first record of the leader's term.
-                let epoch = self.log.epoch_log.epochs().newest().filter(|epoch| epoch.number == member.term().0);
-                let is_told = epoch.is_some_and(|epoch| committed > epoch.start);
-                let original = if is_told { Original::Ends(committed) } else { Original::Unheard };
-                self.catch_up.heard(original, is_linked);
-                member.raft().committed()
-            }
-        };
-        Some(self.catch_up.look(end, is_linked, turn.config.replication.max_gap_not_in_sync))
     }
 }
 

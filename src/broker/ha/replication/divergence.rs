@@ -10,12 +10,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::broker::engine::action::Action;
-use crate::broker::engine::context::Turn;
-use crate::broker::ha::Leadership;
 use crate::broker::ha::member_group::Members;
 use crate::protocol::ids::{BrokerId, PhysicalOffset};
-use crate::replication::progress::Replica;
+use crate::replication::progress::{Progress, Replica};
 
 /// A slave that has greeted so often and does not follow will not.
 const GREETINGS_MAX: u32 = 3;
@@ -52,7 +49,7 @@ impl OtherCopies {
     }
 
     /// Why this master is held back.
-    fn awaits(&self) -> Option<String> {
+    pub(super) fn awaits(&self) -> Option<String> {
         let (id, address) = self.unheard.iter().flatten().next()?;
         Some(format!(
             "began with nothing, and broker {id} at {address}, which the NameServers name, may have an older copy: it has not come yet"
@@ -60,7 +57,7 @@ impl OtherCopies {
     }
 
     /// A slave that follows has nothing that is not here.
-    fn follows(&mut self, replica: Replica) {
+    pub(super) fn follows(&mut self, replica: Replica) {
         if let Replica::Broker(slave) = replica {
             self.greeted.remove(&slave);
         }
@@ -75,22 +72,20 @@ impl OtherCopies {
             }
         }
     }
-}
 
-impl Leadership {
-    /// Whether this master began with nothing and has not heard yet who else there is of its name.
-    #[must_use]
-    pub fn looks_for_others(&self) -> bool {
-        self.part.copies.unheard.is_some()
+    /// Whether this master started empty and still waits for the other brokers of its name.
+    pub(super) fn expects_others(&self) -> bool {
+        self.unheard.is_some()
     }
 
-    /// A slave has come to the port for the log, and has not followed yet.
-    pub(in crate::broker) fn count_greeting(&mut self, turn: &Turn, slave: BrokerId, end: PhysicalOffset) {
-        if turn.is_slave() || self.part.is_joining() || self.replica().is_some() {
-            return;
-        }
-        let own = turn.view.log_range().1;
-        let greetings = self.part.copies.greeted.entry(slave).or_default();
+    /// Why a slave's commit log has diverged from this master's, if one has.
+    pub(super) fn divergence_reason(&self) -> Option<String> {
+        self.greeted.values().find_map(|greetings| greetings.apart.clone())
+    }
+
+    /// Records a handshake of a slave whose commit log ends at `end`. The local one ends at `own`.
+    pub(super) fn on_greeting(&mut self, slave: BrokerId, end: PhysicalOffset, own: PhysicalOffset) {
+        let greetings = self.greeted.entry(slave).or_default();
         greetings.times += 1;
         greetings.counts = end <= own || greetings.times >= GREETINGS_MAX;
         if greetings.apart.is_none() && greetings.times >= GREETINGS_MAX {
@@ -101,47 +96,18 @@ impl Leadership {
             ));
         }
         if greetings.counts {
-            self.part.copies.came(|other, _| other == slave);
-        }
-        self.review_copies(turn);
-    }
-
-    /// A slave follows this master.
-    pub(in crate::broker) fn followed_by(&mut self, turn: &Turn, replica: Replica) {
-        if !turn.is_slave() && !turn.config.is_elected() {
-            if let Replica::Broker(slave) = replica {
-                self.part.slaves.follows(slave);
-            }
-            self.part.copies.follows(replica);
-            self.review_copies(turn);
+            self.came(|other, _| other == slave);
         }
     }
 
-    /// NameServers have said who else there is of this master's name.
-    pub(crate) fn others_named(&mut self, turn: &Turn, Members(members): &Members, actions: &mut Vec<Action>) {
-        if self.part.copies.unheard.is_none() {
-            return;
-        }
-        let (own, greeted, progress) = (turn.identity.id, &self.part.copies.greeted, &self.log.progress);
+    /// Waits for those of the members reported by the NameServers that have not connected yet.
+    pub(super) fn on_members(&mut self, own: BrokerId, Members(members): &Members, progress: &Progress) {
         let has_come = |id: BrokerId, address: &str| {
-            greeted.get(&id).is_some_and(|greetings| greetings.counts)
+            self.greeted.get(&id).is_some_and(|greetings| greetings.counts)
                 || progress.sessions().any(|(_, session)| is_link_of(session.replica, id, address))
         };
         let others = members.iter().filter(|(id, address)| **id != own && !has_come(**id, address));
         let unheard: BTreeMap<_, _> = others.map(|(id, address)| (*id, address.clone())).collect();
-        self.part.copies.unheard = Some(unheard).filter(|unheard| !unheard.is_empty());
-        self.review_copies(turn);
-        // Until then the container holds it back.
-        self.part.presence = Some(self.presence());
-        actions.extend(self.part.presence.clone().map(Action::Present));
-    }
-
-    fn review_copies(&mut self, turn: &Turn) {
-        let apart = self.part.copies.greeted.values().find_map(|greetings| greetings.apart.clone());
-        match apart {
-            Some(reason) => self.stand_apart(turn, reason),
-            // That is how each pair begins.
-            None => self.replicas.apart = self.part.copies.awaits(),
-        }
+        self.unheard = Some(unheard).filter(|unheard| !unheard.is_empty());
     }
 }

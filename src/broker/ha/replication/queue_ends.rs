@@ -22,9 +22,9 @@ use crate::protocol::ids::{Moment, PhysicalOffset, QueueId};
 use crate::protocol::json;
 use crate::replication::epochs::Epochs;
 
-use crate::broker::engine::action::{Action, AfterCall};
+use super::ReplicationEffect;
 use crate::broker::engine::context::Turn;
-use crate::broker::ha::Leadership;
+use crate::broker::engine::effects::Effects;
 
 /// A slave copies a log that begins late after this long without them.
 const PATIENCE_MILLIS: i64 = 30_000;
@@ -121,22 +121,35 @@ impl Asking {
     }
 }
 
-impl Leadership {
+impl Ends {
     /// Whether a log may begin at `at`, when `known` is how far that of its leader had gone when it said where its queues end: what comes
     /// from `at` on counts itself.
-    pub(super) fn has_ends_for(&self, turn: &Turn, at: PhysicalOffset, known: Option<PhysicalOffset>) -> bool {
-        let waited = self.ends.since.map_or(0, |since| turn.time.steady.since(since));
-        known.is_some_and(|known| at <= known) || self.log.member.is_none() && waited >= PATIENCE_MILLIS
+    pub(super) fn has_ends_for(
+        &self,
+        turn: &Turn,
+        at: PhysicalOffset,
+        known: Option<PhysicalOffset>,
+        in_dledger: bool,
+    ) -> bool {
+        let waited = self.since.map_or(0, |since| turn.time.steady.since(since));
+        known.is_some_and(|known| at <= known) || !in_dledger && waited >= PATIENCE_MILLIS
     }
 
     /// A log is to begin late, at `at`.
-    pub(super) fn want_ends(&mut self, turn: &Turn, now: Moment, at: PhysicalOffset, known: Option<PhysicalOffset>) {
-        self.ends.is_wanted = known.is_none_or(|known| at > known);
-        if !self.ends.is_wanted {
-            self.ends.since = None;
-        } else if self.ends.since.is_none() {
-            self.ends.since = Some(now);
-        } else if self.has_ends_for(turn, at, known) {
+    pub(super) fn want_ends(
+        &mut self,
+        turn: &Turn,
+        now: Moment,
+        at: PhysicalOffset,
+        known: Option<PhysicalOffset>,
+        in_dledger: bool,
+    ) {
+        self.is_wanted = known.is_none_or(|known| at > known);
+        if !self.is_wanted {
+            self.since = None;
+        } else if self.since.is_none() {
+            self.since = Some(now);
+        } else if self.has_ends_for(turn, at, known, in_dledger) {
             tracing::warn!(broker = %turn.identity, %at,
                 "the log begins although the master does not say where its queues end: should this broker become the master before it does, quiet queues count from 0");
         }
@@ -144,48 +157,59 @@ impl Leadership {
 
     /// The log has begun without them in an earlier life, or its own early files have expired, which cannot be told apart.
     pub(crate) fn miss_ends(&mut self) {
-        self.ends.is_wanted = true;
+        self.is_wanted = true;
     }
 
     /// The log takes these epochs over. While it is empty, other ones than before may be those of another log, whose queues end elsewhere.
-    pub(super) fn review_ends(&mut self, turn: &Turn, epochs: &Epochs, actions: &mut Vec<Action>) {
-        if turn.view.log_range().1.0 == 0 && **self.log.epoch_log.epochs() != *epochs {
-            self.ends.is_outdated = self.ends.is_asking;
-            actions.push(Action::ForgetEnds);
+    pub(super) fn review_ends(
+        &mut self,
+        turn: &Turn,
+        current: &Epochs,
+        epochs: &Epochs,
+        effects: &mut dyn Effects<ReplicationEffect>,
+    ) {
+        if turn.view.log_range().1.0 == 0 && current != epochs {
+            self.is_outdated = self.is_asking;
+            effects.push(ReplicationEffect::ForgetEnds);
         }
     }
 
     /// Asks whom the log comes from.
-    pub(crate) fn ask_for_ends(&mut self, turn: &Turn, actions: &mut Vec<Action>) {
+    pub(crate) fn ask_for_ends(&mut self, turn: &Turn, effects: &mut dyn Effects<ReplicationEffect>) {
         if self.ends_deadline().is_some_and(|at| at <= turn.time.steady) {
-            self.ends.is_asking = true;
-            actions.push(Action::AskSource { command: self.ends.asking.question(), then: AfterCall::QueueEnds });
+            self.is_asking = true;
+            effects.push(ReplicationEffect::QueryEnds(self.asking.question()));
         }
     }
 
     /// When there is something to ask.
     pub(crate) fn ends_deadline(&self) -> Option<Moment> {
-        (self.ends.is_wanted && !self.ends.is_asking).then_some(self.ends.next_at)
+        (self.is_wanted && !self.is_asking).then_some(self.next_at)
     }
 
     /// It has answered, or not.
-    pub(crate) fn ends_answered(&mut self, turn: &Turn, answer: Result<Command, String>, actions: &mut Vec<Action>) {
-        self.ends.is_asking = false;
-        let is_outdated = std::mem::take(&mut self.ends.is_outdated);
+    pub(crate) fn ends_answered(
+        &mut self,
+        turn: &Turn,
+        answer: Result<Command, String>,
+        effects: &mut dyn Effects<ReplicationEffect>,
+    ) {
+        self.is_asking = false;
+        let is_outdated = std::mem::take(&mut self.is_outdated);
         let answer = if is_outdated { Err("another log is copied now".to_owned()) } else { answer };
-        match answer.and_then(|answer| self.ends.asking.take(&answer)) {
+        match answer.and_then(|answer| self.asking.take(&answer)) {
             Ok(None) => {}
             Ok(Some(told)) => {
                 tracing::info!(broker = %turn.identity, topics = told.ends.len(), position = told.position,
                     "knows where the queues end whose log it does not get");
-                self.ends.is_wanted = false;
-                self.ends.next_at = turn.time.steady.plus(RETRY_MILLIS);
-                actions.push(Action::LearnEnds { told });
+                self.is_wanted = false;
+                self.next_at = turn.time.steady.plus(RETRY_MILLIS);
+                effects.push(ReplicationEffect::LearnEnds(told));
             }
             Err(reason) => {
                 tracing::debug!(broker = %turn.identity, reason, "does not know where the queues end");
-                self.ends.asking = Asking::All;
-                self.ends.next_at = turn.time.steady.plus(RETRY_MILLIS);
+                self.asking = Asking::All;
+                self.next_at = turn.time.steady.plus(RETRY_MILLIS);
             }
         }
     }
@@ -196,6 +220,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
+    use crate::broker::engine::action::{Action, AfterCall};
     use crate::broker::engine::event::Event;
     use crate::broker::testing::{Bench, command};
 
@@ -228,7 +253,7 @@ mod tests {
         let mut bench = slave();
         assert_eq!(asked(&mut bench), None, "as long as no log begins late");
         let now = bench.now.steady;
-        bench.machine.core.leadership.want_ends(&bench.machine.core.turn, now, AT, None);
+        bench.machine.core.leadership.ends.want_ends(&bench.machine.core.turn, now, AT, None, false);
         assert_eq!(asked(&mut bench).map(|command| command.code), Some(own::QUEUE_ENDS));
         assert_eq!(asked(&mut bench), None, "one question at a time");
         answer(&mut bench, Err("refused"));
@@ -236,21 +261,26 @@ mod tests {
         bench.pass(RETRY_MILLIS);
         assert!(
             asked(&mut bench).is_some()
-                && !bench.machine.core.leadership.has_ends_for(&bench.machine.core.turn, AT, None)
+                && !bench.machine.core.leadership.ends.has_ends_for(&bench.machine.core.turn, AT, None, false)
         );
         bench.pass(PATIENCE_MILLIS);
-        assert!(bench.machine.core.leadership.has_ends_for(&bench.machine.core.turn, AT, None));
+        assert!(bench.machine.core.leadership.ends.has_ends_for(&bench.machine.core.turn, AT, None, false));
 
         // Its next life has the log, and asks on.
         let mut later = slave();
-        later.machine.core.leadership.miss_ends();
+        later.machine.core.leadership.ends.miss_ends();
         assert_eq!(asked(&mut later).map(|command| command.code), Some(own::QUEUE_ENDS));
 
         // Asked when the master had less than what has gone since.
         let known = |known: i64| Some(PhysicalOffset(known));
-        bench.machine.core.leadership.want_ends(&bench.machine.core.turn, now, AT, known(500));
+        bench.machine.core.leadership.ends.want_ends(&bench.machine.core.turn, now, AT, known(500), false);
         assert_eq!(
-            [499, 500].map(|end| bench.machine.core.leadership.has_ends_for(&bench.machine.core.turn, AT, known(end))),
+            [499, 500].map(|end| bench.machine.core.leadership.ends.has_ends_for(
+                &bench.machine.core.turn,
+                AT,
+                known(end),
+                false
+            )),
             [false, true]
         );
     }
@@ -259,7 +289,7 @@ mod tests {
     fn a_java_master_is_asked_for_each_queue() {
         let mut bench = slave();
         let now = bench.now.steady;
-        bench.machine.core.leadership.want_ends(&bench.machine.core.turn, now, AT, None);
+        bench.machine.core.leadership.ends.want_ends(&bench.machine.core.turn, now, AT, None, false);
         asked(&mut bench);
         answer(&mut bench, Ok(Command { code: response::REQUEST_CODE_NOT_SUPPORTED, ..Command::default() }));
         let say = |bench: &mut Bench, code: i32, fields: &[(&str, &str)], body: &str| {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::broker::engine::event::Event;
 use crate::broker::engine::request::RequestId;
-use crate::broker::ha::replication::handler::Replicas;
+use crate::broker::ha::replication::links::Replicas;
 use crate::broker::testing::{Bench, command, send_fields};
 use crate::protocol::body::stats::HaRuntimeInfo;
 use crate::protocol::codes::request::*;

@@ -6,74 +6,30 @@ pub mod slave;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::config::FlushDiskType;
+use crate::config::{Broker, FlushDiskType, Role};
 use crate::protocol::ha::Dialect;
-use crate::protocol::ids::{BrokerId, Millis, Moment, PhysicalOffset};
+use crate::protocol::ids::{BrokerId, Millis, PhysicalOffset};
 use crate::raft;
 use crate::replication::Incoming;
 use crate::replication::ack::{self, Group};
-use crate::replication::leading::Traffic;
-use crate::replication::progress::{Progress, Replica, Session, SessionId};
-use crate::replication::rate::Rate;
+use crate::replication::progress::Replica;
 use crate::replication::sender::LogState;
 use crate::store::Store;
 
-use crate::broker::engine::action::Action;
+use super::ReplicationEffect;
+use crate::broker::engine::action::{Action, AfterCall};
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::ha::Leadership;
+use crate::broker::ha::acting_master::Part;
 use crate::broker::ha::dledger::Member;
 use crate::broker::ha::dledger::handler::member_of;
-use crate::broker::ha::member_group::follower_id;
+use crate::broker::ha::member_group::{Members, follower_id};
+use crate::broker::ha::replication::divergence::OtherCopies;
 use crate::broker::pull::handler::master_is_back;
 use crate::broker::responses::handler::Safer;
 use crate::broker::responses::waiters::Goal;
-
-/// The other members of a broker's group.
-#[derive(Debug, Default)]
-pub struct Replicas {
-    /// What followers had whose links are gone.
-    pub left: BTreeMap<Replica, PhysicalOffset>,
-    /// What their links carry.
-    pub traffic: BTreeMap<SessionId, Arc<Traffic>>,
-    /// The leader this broker follows now.
-    pub following: Option<String>,
-    /// When the leader last sent something, and when the link was last made.
-    pub heard: Millis,
-    /// Counts what was heard of leaders, so that it can be told whether anything came since.
-    pub heard_so_far: u64,
-    /// Whether the leader's log and this one are known to be one.
-    pub agrees: bool,
-    /// Why nothing is copied of the master, or by a slave of this one.
-    pub apart: Option<String>,
-    /// What `mqadmin resetMasterFlushOffset` has set.
-    pub master_flushed: PhysicalOffset,
-    /// What the leader sends.
-    pub rate: Rate,
-    /// The broker is to stop, and waits for followers no longer than that.
-    pub leaves_at: Option<Moment>,
-}
-
-impl Replicas {
-    /// A link is gone.
-    fn went(&mut self, session: SessionId, progress: &mut Progress) {
-        self.traffic.remove(&session);
-        if let Some(Session { replica, acknowledged, .. }) = progress.closed(session) {
-            self.left.insert(replica, acknowledged);
-        }
-    }
-
-    /// A follower is there. A Java slave is known by its host only: one that comes from another host takes the place of one that is gone.
-    pub(crate) fn came(&mut self, replica: Replica) {
-        if self.left.remove(&replica).is_none()
-            && let Replica::Host(_) = replica
-            && let Some(gone) = self.left.keys().copied().find(|known| matches!(known, Replica::Host(_)))
-        {
-            self.left.remove(&gone);
-        }
-    }
-}
 
 impl Core {
     /// News of a link.
@@ -122,7 +78,7 @@ impl Core {
             },
             Incoming::Adopt { term, .. } if !self.leadership.follows_in(term) => {}
             Incoming::Adopt { epochs, term } if self.leadership.adopts_epochs() => {
-                self.leadership.review_ends(&self.turn, &epochs, actions);
+                self.leadership.ends.review_ends(&self.turn, self.leadership.log.epoch_log.epochs(), &epochs, actions);
                 self.leadership.log.epoch_log.adopt(epochs);
                 self.verified(now, term, actions);
             }
@@ -311,4 +267,67 @@ impl Leadership {
         };
         Ok(Goal { flush: waits && turn.waits_for_flush(), replicas, commit: false })
     }
+
+    /// Whether this master began with nothing and has not heard yet who else there is of its name.
+    #[must_use]
+    pub fn looks_for_others(&self) -> bool {
+        self.copies.expects_others()
+    }
+
+    /// A slave has come to the port for the log, and has not followed yet.
+    pub(in crate::broker) fn count_greeting(&mut self, turn: &Turn, slave: BrokerId, end: PhysicalOffset) {
+        if turn.is_slave() || self.part.is_joining() || self.replica().is_some() {
+            return;
+        }
+        self.copies.on_greeting(slave, end, turn.view.log_range().1);
+        self.review_copies(turn);
+    }
+
+    /// A slave follows this master.
+    pub(in crate::broker) fn followed_by(&mut self, turn: &Turn, replica: Replica) {
+        if !turn.is_slave() && !turn.config.is_elected() {
+            if let Replica::Broker(slave) = replica {
+                self.part.slaves.follows(slave);
+            }
+            self.copies.follows(replica);
+            self.review_copies(turn);
+        }
+    }
+
+    /// NameServers have said who else there is of this master's name.
+    pub(crate) fn others_named(&mut self, turn: &Turn, members: &Members, actions: &mut Vec<Action>) {
+        if !self.copies.expects_others() {
+            return;
+        }
+        self.copies.on_members(turn.identity.id, members, &self.log.progress);
+        self.review_copies(turn);
+        // Until then the container holds it back.
+        self.part.presence = Some(self.presence());
+        actions.extend(self.part.presence.clone().map(Action::Present));
+    }
+
+    fn review_copies(&mut self, turn: &Turn) {
+        match self.copies.divergence_reason() {
+            Some(reason) => self.stand_apart(turn, reason),
+            // That is how each pair begins.
+            None => self.replicas.apart = self.copies.awaits(),
+        }
+    }
+}
+
+impl From<ReplicationEffect> for Action {
+    fn from(effect: ReplicationEffect) -> Action {
+        match effect {
+            ReplicationEffect::QueryEnds(command) => Action::AskSource { command, then: AfterCall::QueueEnds },
+            ReplicationEffect::LearnEnds(told) => Action::LearnEnds { told },
+            ReplicationEffect::ForgetEnds => Action::ForgetEnds,
+        }
+    }
+}
+
+/// The divergence state of a broker that starts with a commit log up to `end`. Only a master that starts with no
+/// messages, no known slaves and no pre-online phase has to look for older replicas.
+pub(crate) fn other_copies(config: &Broker, part: &Part, end: PhysicalOffset) -> OtherCopies {
+    let is_master = config.dledger.is_none() && config.role != Role::Slave;
+    OtherCopies::new(is_master && !part.is_joining() && end.0 == 0 && part.slaves.ids().next().is_none())
 }

@@ -25,6 +25,7 @@ use crate::broker::engine::core::Core;
 use crate::broker::engine::event::Event;
 use crate::broker::ha::Leadership;
 use crate::broker::ha::acting_master::handler::may_be_cut;
+use crate::broker::ha::replication::catch_up::{Copying, Original};
 
 /// Messages of this time at most are given up for a master that lost power: with ASYNC_FLUSH it syncs every 10 s, and the kernel
 /// writes what is 30 s old.
@@ -90,6 +91,7 @@ impl Core {
     /// Whether a link may do this to the log.
     #[must_use]
     pub fn rule(&self, wish: Wish, held: &Held) -> Ruling {
+        let in_dledger = self.leadership.log.member.is_some();
         match wish {
             Wish::Append { epoch, .. } if !self.leadership.knows_epoch(epoch) => {
                 Ruling::Refuse("the leader sends bytes of an epoch it has not named")
@@ -98,7 +100,9 @@ impl Core {
                 Ruling::Refuse("the log begins when the leader's topics and groups are here")
             }
             Wish::Append { at, .. }
-                if at.0 > 0 && held.end.0 == 0 && !self.leadership.has_ends_for(&self.turn, at, held.ends) =>
+                if at.0 > 0
+                    && held.end.0 == 0
+                    && !self.leadership.ends.has_ends_for(&self.turn, at, held.ends, in_dledger) =>
             {
                 Ruling::Refuse("the log begins when it is known where the leader's queues end")
             }
@@ -164,6 +168,35 @@ impl Leadership {
             mark = mark.display(),
         )
     }
+
+    /// The broker that this one copies, as far as known.
+    pub(crate) fn original(&self) -> Original {
+        self.catch_up.original()
+    }
+
+    /// The master has answered, or not.
+    pub(crate) fn original_heard(&mut self, original: Original) {
+        self.catch_up.heard(original, self.replicas.following.is_some());
+    }
+
+    /// How far this copy is; none of a broker that copies nobody.
+    pub fn copying(&mut self, turn: &Turn) -> Option<Copying> {
+        let is_linked = self.replicas.following.is_some();
+        let end = match &self.log.member {
+            _ if !turn.is_slave() => return None,
+            None => turn.durable(),
+            Some(member) => {
+                let committed = member.raft().leader_committed();
+                // What the group had before its leader was elected is committed with the first record of the leader's term.
+                let epoch = self.log.epoch_log.epochs().newest().filter(|epoch| epoch.number == member.term().0);
+                let is_told = epoch.is_some_and(|epoch| committed > epoch.start);
+                let original = if is_told { Original::Ends(committed) } else { Original::Unheard };
+                self.catch_up.heard(original, is_linked);
+                member.raft().committed()
+            }
+        };
+        Some(self.catch_up.look(end, is_linked, turn.config.replication.max_gap_not_in_sync))
+    }
 }
 
 /// Does to the log what a link brings: [`Incoming::Received`] or [`Incoming::Cut`]. Blocks as long as the disk does.
@@ -190,7 +223,8 @@ pub fn copy(
                 ends: store.ends_known(),
             };
             if at.0 > 0 && held.end.0 == 0 {
-                core.leadership.want_ends(&core.turn, now.steady, at, held.ends);
+                let in_dledger = core.leadership.log.member.is_some();
+                core.leadership.ends.want_ends(&core.turn, now.steady, at, held.ends, in_dledger);
             }
             if let Ruling::Refuse(reason) = core.rule(Wish::Append { epoch, at }, &held) {
                 tracing::info!(broker = %core.turn.identity, %at, epoch, reason, "the leader's bytes were not taken");
