@@ -17,16 +17,16 @@
 //! Invariants: a broker that has left joining does not go back; a master never acts; a joining broker delivers nothing; a master that
 //! joins lets no follower in, and begins no epoch, before it has what its followers have.
 
-use crate::broker::pull::handler::master_is_back;
+pub mod escape;
+pub(crate) mod handler;
+pub(crate) mod known_slaves;
+pub(crate) mod pre_online;
+#[cfg(test)]
+mod tests;
+
 use crate::protocol::ids::{BrokerId, Moment};
 
-use super::Leadership;
 use super::member_group::{Members, Presence};
-use crate::broker::engine::action::Action;
-use crate::broker::engine::consumption::Consumption;
-use crate::broker::engine::context::Turn;
-use crate::broker::scheduled::Schedule;
-use handler::step_down::SteppedBack;
 use known_slaves::{Memory, Slaves};
 use pre_online::{Awaited, Joining};
 
@@ -72,12 +72,10 @@ impl Part {
         self.joining.is_some()
     }
 
-    /// Tells the container, if that is news.
-    pub(crate) fn present(&mut self, presence: Presence, actions: &mut Vec<Action>) {
-        if self.presence.as_ref() != Some(&presence) {
-            self.presence = Some(presence.clone());
-            actions.push(Action::Present(presence));
-        }
+    /// Records the presence. Returns it if it has changed, so that the container can be notified.
+    #[must_use]
+    pub(crate) fn present(&mut self, presence: Presence) -> Option<Presence> {
+        (self.presence.as_ref() != Some(&presence)).then(|| self.presence.insert(presence).clone())
     }
 
     /// Whether it acts for its master.
@@ -96,103 +94,9 @@ impl Part {
     }
 }
 
-impl Leadership {
-    /// The other members, as the NameServers know them.
-    pub(crate) fn other_members(&self, turn: &Turn) -> Vec<String> {
-        let others = self.part.members.iter().flat_map(|Members(members)| members);
-        others.filter(|(id, _)| **id != turn.identity.id).map(|(_, address)| address.clone()).collect()
-    }
-
-    /// Whether it takes part.
-    #[must_use]
-    pub fn presence(&self) -> Presence {
-        if let Some(waits_for) = self.replica().and_then(|replica| replica.waits_for()) {
-            return Presence::Joining { waits_for };
-        }
-        match (&self.part.joining, &self.part.presence) {
-            (None, _) => match &self.replicas.apart {
-                Some(reason) => Presence::Apart { reason: reason.clone() },
-                None => Presence::Online,
-            },
-            (Some(_), Some(presence)) => presence.clone(),
-            (Some(_), None) => Presence::Joining { waits_for: "its start".to_owned() },
-        }
-    }
-
-    /// Whether messages that come due leave their delay levels here: at the master, or at the slave that acts for it.
-    pub(crate) fn delivers(&self, turn: &Turn) -> bool {
-        !self.part.is_joining() && (!turn.is_slave() || self.part.is_acting()) && !self.is_fenced(turn)
-    }
-
-    /// Whether a consumer that finds nothing here can ask the master.
-    pub(crate) fn master_is_there(&self, turn: &Turn) -> bool {
-        match turn.config.group.acting_master {
-            true => self.part.has_master(),
-            false => self.replicas.following.is_some(),
-        }
-    }
-
-    /// Living members, this one counted.
-    pub(crate) fn alive(&self, turn: &Turn) -> usize {
-        self.part.alive(turn.identity.id).unwrap_or(turn.config.replication.total as usize)
-    }
+/// Since when a slave stands back, and until when at most.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SteppedBack {
+    since: Moment,
+    pub(crate) until: Moment,
 }
-
-/// The NameServers have said who is there.
-pub(crate) fn members_named(
-    consumption: &mut Consumption,
-    schedule: &mut Schedule,
-    leadership: &mut Leadership,
-    turn: &Turn,
-    members: Members,
-    actions: &mut Vec<Action>,
-) {
-    leadership.others_named(turn, &members, actions);
-    if !turn.config.group.acting_master {
-        return;
-    }
-    let had_master = leadership.part.has_master();
-    leadership.part.members = Some(members);
-    review(schedule, leadership, turn);
-    if turn.is_slave() && !had_master && leadership.part.has_master() {
-        leadership.part.stepped_back = None;
-        master_is_back(consumption, actions);
-    }
-}
-
-/// Begins to act, or ends it.
-fn review(schedule: &mut Schedule, leadership: &mut Leadership, turn: &Turn) {
-    let own = turn.identity.id;
-    let smaller = |Members(members): &Members| members.keys().any(|id| *id < own);
-    let acts = turn.config.group.acting_master
-        && turn.is_slave()
-        && !leadership.part.is_joining()
-        && leadership.part.members.as_ref().is_some_and(|members| !smaller(members));
-    if acts == leadership.part.acting {
-        return;
-    }
-    leadership.part.acting = acts;
-    let broker = &turn.identity;
-    if acts {
-        tracing::warn!(%broker, "acts for its master, which the NameServers do not know any more");
-        resume_delays(schedule, leadership, turn);
-    } else {
-        tracing::info!(%broker, "acts no more, a broker with a smaller id is there");
-    }
-}
-
-/// The positions of the delay levels come from another broker, whose queues may be longer.
-pub(crate) fn resume_delays(schedule: &mut Schedule, leadership: &Leadership, turn: &Turn) {
-    let (view, acts) = (&turn.view, leadership.others_may_have_more(turn));
-    schedule.delays.resume(turn.time, acts, |queue| {
-        let range = view.queue_range(crate::protocol::topic_name::SCHEDULE, queue);
-        (range.min, range.max)
-    });
-}
-
-pub mod escape;
-pub(crate) mod handler;
-pub(crate) mod known_slaves;
-pub(crate) mod pre_online;
-#[cfg(test)]
-mod tests;

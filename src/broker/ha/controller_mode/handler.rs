@@ -123,7 +123,7 @@ impl Core {
             self.committed(end.min(ends.flushed), actions);
         }
         let presence = self.leadership.presence();
-        self.leadership.part.present(presence, actions);
+        actions.extend(self.leadership.part.present(presence).map(Action::Present));
     }
 
     /// The links of this term whose slaves may be elected, oldest first.

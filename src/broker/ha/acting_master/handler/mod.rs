@@ -8,8 +8,7 @@ use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::ha::Leadership;
-use crate::broker::ha::acting_master::{resume_delays, review};
-use crate::broker::ha::member_group::Presence;
+use crate::broker::ha::member_group::{Members, Presence};
 use crate::broker::ha::upstream::Upstream;
 use crate::broker::offsets::ConsumerOffsets;
 use crate::broker::scheduled::Schedule;
@@ -28,6 +27,7 @@ use crate::replication::epochs::Epochs;
 
 use super::pre_online::{Joining, Question, Step};
 use crate::broker::ha::replication::divergence::is_link_of;
+use crate::broker::pull::handler::master_is_back;
 
 /// Why a master that gives way cannot copy a slave.
 const NOTHING_TO_COPY: &str = "it has nothing to copy. If both were told to give way: stop the one whose copy counts, empty its storePathRootDir \
@@ -327,7 +327,7 @@ pub(in crate::broker) fn join(
         }
     };
     leadership.remember_source();
-    leadership.part.present(presence, actions);
+    actions.extend(leadership.part.present(presence).map(Action::Present));
 }
 
 /// The master has lost its power: offsets are saved beside the log, and may have outlived its end. Whether any was moved back.
@@ -350,4 +350,98 @@ pub(in crate::broker) fn follow_master(info: &ExchangeHaInfo<'_>, actions: &mut 
     let address = info.master_address.filter(|address| !address.is_empty()).map(str::to_owned);
     let upstream = Upstream { address, ha_address: Some(ha_address.to_owned()), local_link: None };
     actions.push(Action::Follow(upstream));
+}
+
+impl Leadership {
+    /// The other members, as the NameServers know them.
+    pub(crate) fn other_members(&self, turn: &Turn) -> Vec<String> {
+        let others = self.part.members.iter().flat_map(|Members(members)| members);
+        others.filter(|(id, _)| **id != turn.identity.id).map(|(_, address)| address.clone()).collect()
+    }
+
+    /// Whether it takes part.
+    #[must_use]
+    pub fn presence(&self) -> Presence {
+        if let Some(waits_for) = self.replica().and_then(|replica| replica.waits_for()) {
+            return Presence::Joining { waits_for };
+        }
+        match (&self.part.joining, &self.part.presence) {
+            (None, _) => match &self.replicas.apart {
+                Some(reason) => Presence::Apart { reason: reason.clone() },
+                None => Presence::Online,
+            },
+            (Some(_), Some(presence)) => presence.clone(),
+            (Some(_), None) => Presence::Joining { waits_for: "its start".to_owned() },
+        }
+    }
+
+    /// Whether messages that come due leave their delay levels here: at the master, or at the slave that acts for it.
+    pub(crate) fn delivers(&self, turn: &Turn) -> bool {
+        !self.part.is_joining() && (!turn.is_slave() || self.part.is_acting()) && !self.is_fenced(turn)
+    }
+
+    /// Whether a consumer that finds nothing here can ask the master.
+    pub(crate) fn master_is_there(&self, turn: &Turn) -> bool {
+        match turn.config.group.acting_master {
+            true => self.part.has_master(),
+            false => self.replicas.following.is_some(),
+        }
+    }
+
+    /// Living members, this one counted.
+    pub(crate) fn alive(&self, turn: &Turn) -> usize {
+        self.part.alive(turn.identity.id).unwrap_or(turn.config.replication.total as usize)
+    }
+}
+
+/// The NameServers have said who is there.
+pub(crate) fn members_named(
+    consumption: &mut Consumption,
+    schedule: &mut Schedule,
+    leadership: &mut Leadership,
+    turn: &Turn,
+    members: Members,
+    actions: &mut Vec<Action>,
+) {
+    leadership.others_named(turn, &members, actions);
+    if !turn.config.group.acting_master {
+        return;
+    }
+    let had_master = leadership.part.has_master();
+    leadership.part.members = Some(members);
+    review(schedule, leadership, turn);
+    if turn.is_slave() && !had_master && leadership.part.has_master() {
+        leadership.part.stepped_back = None;
+        master_is_back(consumption, actions);
+    }
+}
+
+/// Begins to act, or ends it.
+fn review(schedule: &mut Schedule, leadership: &mut Leadership, turn: &Turn) {
+    let own = turn.identity.id;
+    let smaller = |Members(members): &Members| members.keys().any(|id| *id < own);
+    let acts = turn.config.group.acting_master
+        && turn.is_slave()
+        && !leadership.part.is_joining()
+        && leadership.part.members.as_ref().is_some_and(|members| !smaller(members));
+    if acts == leadership.part.acting {
+        return;
+    }
+    leadership.part.acting = acts;
+    let broker = &turn.identity;
+    if acts {
+        tracing::warn!(%broker, "acts for its master, which the NameServers do not know any more");
+        resume_delays(schedule, leadership, turn);
+    } else {
+        tracing::info!(%broker, "acts no more, a broker with a smaller id is there");
+    }
+}
+
+/// The positions of the delay levels come from another broker, whose queues may be longer.
+pub(crate) fn resume_delays(schedule: &mut Schedule, leadership: &Leadership, turn: &Turn) {
+    let (view, acts) = (&turn.view, leadership.others_may_have_more(turn));
+    schedule.delays.resume(turn.time, acts, |queue| {
+        let range = view.queue_range(crate::protocol::topic_name::SCHEDULE, queue);
+        (range.min, range.max)
+    });
 }

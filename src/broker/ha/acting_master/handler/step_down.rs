@@ -11,21 +11,14 @@ use crate::broker::engine::core::Core;
 use crate::broker::engine::request::ok;
 use crate::broker::error::Error;
 use crate::broker::ha::Leadership;
+use crate::broker::ha::acting_master::SteppedBack;
 use crate::protocol::command::Command;
-use crate::protocol::ids::Moment;
 
 /// A slave goes on when its master has neither asked again nor registered for this long.
 const PATIENCE_MILLIS: i64 = 10_000;
 
 /// What is under way for longer holds no master up, and may be done twice. Another master has 3 s to store a message.
 const SETTLE_MILLIS: i64 = 5_000;
-
-/// Since when a slave stands back, and until when at most.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct SteppedBack {
-    since: Moment,
-    pub(crate) until: Moment,
-}
 
 impl Core {
     /// `own::STEP_BACK`. A slave that does not act heeds it too: it might begin to before its master has registered.

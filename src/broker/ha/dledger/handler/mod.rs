@@ -14,7 +14,7 @@ use crate::broker::engine::core::Core;
 use crate::broker::engine::internal_messages::system_message;
 use crate::broker::error::Error;
 use crate::broker::ha::Leadership;
-use crate::broker::ha::acting_master::resume_delays;
+use crate::broker::ha::acting_master::handler::resume_delays;
 use crate::broker::ha::dledger::handler::metadata::{forget_changes, inherit_topics};
 use crate::broker::ha::dledger::handler::offsets::{log_offsets, offsets_deadline};
 use crate::broker::metadata::Catalogue;
