@@ -16,15 +16,16 @@ pub mod dledger;
 pub mod member_group;
 pub mod replication;
 pub(crate) mod slave_sync;
+pub mod state_error;
 pub(crate) mod upstream;
 
+use crate::broker::ha::dledger::Leaving;
 use crate::broker::ha::replication::divergence::OtherCopies;
 use crate::broker::ha::replication::links::Replicas;
 use crate::protocol::ids::{Moment, PhysicalOffset};
 use crate::quorum::ReplicatedLog;
 use acting_master::Part;
 use controller_mode::Replica;
-use dledger::handler::shutdown::Leaving;
 use replication::catch_up::CatchUp;
 use replication::queue_ends::Ends;
 

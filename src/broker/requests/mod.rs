@@ -12,7 +12,7 @@ mod slave_checks;
 pub(crate) mod unsupported;
 
 use crate::broker::ha::dledger::handler::check_member;
-use crate::broker::ha::dledger::handler::deferred_offset_queries::{ask_later, is_early};
+use crate::broker::ha::dledger::handler::deferred_offset_queries::is_early;
 use crate::broker::requests::slave_checks::check_slave;
 use crate::protocol::body::group::SubscriptionGroupConfig;
 use crate::protocol::codes::{own, request, version};
@@ -30,6 +30,7 @@ use super::metadata::Catalogue;
 use super::metadata::creation_latency::Creation;
 use super::responses::{Answer, Answers};
 use crate::broker::engine::request::{Client, RequestId, ok_json};
+use crate::broker::ha::dledger::deferred_queries::ask_later;
 
 /// From this version on a client says itself how often a message is tried (Java: `V3_4_9`).
 const CLIENT_SAYS_RECONSUME_TIMES: i32 = version::V3_4_9;

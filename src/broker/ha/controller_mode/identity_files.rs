@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::broker::ha::dledger::StateError;
+use crate::broker::ha::state_error::StateError;
 use crate::config::{Broker, ControllerMode};
 use crate::env::Disk;
 use crate::protocol::ids::{BrokerId, BrokerIdentity};

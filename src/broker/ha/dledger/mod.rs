@@ -19,14 +19,17 @@
 //! the member fails instead, and its neighbours live on.
 //! Must not know: sockets, how envelopes travel.
 
+pub(crate) mod deferred_queries;
 pub(crate) mod handler;
 pub(crate) mod metadata_record;
 mod state_file;
 
+use crate::protocol::ids::Moment;
+use crate::protocol::raft::MemberId;
 use crate::protocol::topic_name;
 
 pub use crate::quorum::{Member, RaftStatus};
-pub use state_file::{Life, StateError, begin_anew, gives_log_up, open_state};
+pub use state_file::{Life, begin_anew, gives_log_up, open_state};
 
 /// The topic of markers: the first record of each epoch, so that none is empty. Not in the table of topics; Java opens a directory with
 /// it as any other.
@@ -34,3 +37,11 @@ pub const MARKER_TOPIC: &str = topic_name::DLEDGER_EPOCH;
 
 /// Messages that may wait to be committed (Java: `LEADER_PENDING_FULL`).
 pub(crate) const PENDING_MAX: usize = 10_000;
+
+/// A member that leaves.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::broker) struct Leaving {
+    /// Who led when it was told to stop.
+    leader: Option<MemberId>,
+    pub(in crate::broker) until: Moment,
+}

@@ -2,10 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
+use crate::broker::ha::state_error::StateError;
 use crate::config::{Broker, Dledger, FlushDiskType};
 use crate::env::Disk;
 use crate::protocol::raft::{MemberId, Membership, Term};
-use crate::raft::{Doubt, HardFileError, HardState};
+use crate::raft::{Doubt, HardState};
 use crate::replication::epochs::Epochs;
 
 /// How far behind the newest epoch of a master the terms of its new group begin. A master begins an epoch with each start; those of the last
@@ -54,27 +55,6 @@ impl Life {
         let written = if is_same { Ok(()) } else { disk.replace(&self.path, &self.mark, None) };
         written.map_err(|error| StateError::Io { path: self.path, reason: error.to_string() })
     }
-}
-
-/// Why a member does not know what it has promised.
-#[derive(Debug, thiserror::Error)]
-pub enum StateError {
-    /// The file cannot be read or written.
-    #[error("{}: {reason}", path.display())]
-    Io {
-        /// The file.
-        path: PathBuf,
-        /// The error.
-        reason: String,
-    },
-    /// The file is damaged.
-    #[error("{}: {reason}; without it this member could vote twice in a term: take it out of the group, empty its store, and add it again", path.display())]
-    Damaged {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong.
-        reason: HardFileError,
-    },
 }
 
 /// Whether the promises in `path` say that the log is to be given up.

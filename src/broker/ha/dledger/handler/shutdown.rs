@@ -5,22 +5,14 @@
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
 use crate::broker::ha::Leadership;
-use crate::protocol::ids::{Moment, Now, PhysicalOffset};
-use crate::protocol::raft::MemberId;
+use crate::broker::ha::dledger::Leaving;
+use crate::protocol::ids::{Now, PhysicalOffset};
 
 /// It waits no longer: the others may be gone, or the leader stays.
 const LEAVE_MILLIS: i64 = 500;
 
 /// So long a master waits for slaves that keep up.
 const SLAVES_MILLIS: i64 = 2_000;
-
-/// A member that leaves.
-#[derive(Clone, Copy, Debug)]
-pub(in crate::broker) struct Leaving {
-    /// Who led when it was told to stop.
-    leader: Option<MemberId>,
-    pub(in crate::broker) until: Moment,
-}
 
 impl Core {
     /// The broker is to stop: nothing new comes to it.

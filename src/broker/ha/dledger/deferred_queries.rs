@@ -1,0 +1,69 @@
+//! Offset queries that wait until an elected broker knows what its group has committed.
+
+use std::collections::VecDeque;
+
+use crate::broker::engine::context::Turn;
+use crate::broker::engine::request::{Client, RequestId};
+use crate::broker::error::Error;
+use crate::protocol::command::Command;
+use crate::protocol::ids::Moment;
+
+/// A question waits this long, less than the 3 s that clients wait for the answer. Then they ask again.
+const WAIT_MILLIS: i64 = 2_000;
+
+/// Questions that may wait.
+const WAITING_MAX: usize = 10_000;
+
+/// Questions that wait, oldest first.
+#[derive(Debug, Default)]
+pub struct Early(VecDeque<Question>);
+
+#[derive(Debug)]
+pub(super) struct Question {
+    pub(super) to: RequestId,
+    pub(super) client: Client,
+    pub(super) command: Command,
+    asked: Moment,
+}
+
+/// Has a question wait.
+pub(crate) fn ask_later(
+    early: &mut Early,
+    turn: &Turn,
+    to: RequestId,
+    client: &Client,
+    command: &mut Command,
+) -> Result<(), Error> {
+    if early.0.len() >= WAITING_MAX {
+        return Err(not_known());
+    }
+    let (client, command) = (client.clone(), std::mem::take(command));
+    early.0.push_back(Question { to, client, command, asked: turn.time.steady });
+    Ok(())
+}
+
+pub(super) fn not_known() -> Error {
+    let reason = "this broker does not know yet what its group has committed, try again";
+    Error::Busy { reason: reason.to_owned() }
+}
+
+impl Early {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// When the oldest query times out.
+    pub(super) fn next_deadline(&self) -> Option<Moment> {
+        self.0.front().map(|oldest| oldest.asked.plus(WAIT_MILLIS))
+    }
+
+    /// Removes all queries, oldest first.
+    pub(super) fn take_all(&mut self) -> VecDeque<Question> {
+        std::mem::take(&mut self.0)
+    }
+
+    /// Removes the oldest query if it has timed out.
+    pub(super) fn pop_expired(&mut self, now: Moment) -> Option<Question> {
+        self.0.pop_front_if(|question| now.since(question.asked) >= WAIT_MILLIS)
+    }
+}
