@@ -1,20 +1,8 @@
 //! What the metrics say of POP at a broker.
 
 use super::Pops;
+use crate::broker::metrics::snapshot::PopFigures;
 use crate::protocol::ids::Millis;
-
-/// Of one moment.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct PopFigures {
-    /// Checkpoints with messages in flight.
-    pub checkpoints: usize,
-    /// Those whose time is over and whose messages are not in their retry topics yet.
-    pub overdue: usize,
-    /// For how many milliseconds the oldest of them is.
-    pub overdue_millis: u64,
-    /// Offsets that are committed when their checkpoints are safe in the log.
-    pub uncommitted: usize,
-}
 
 impl Pops {
     /// Polls that wait for messages.

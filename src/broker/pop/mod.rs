@@ -56,7 +56,7 @@ use crate::remoting::ConnectionId;
 use crate::store::Append;
 use inflight::{CheckpointId, GroupQueue, Lease, Leases, order_info};
 
-pub use metrics::PopFigures;
+pub use super::metrics::snapshot::PopFigures;
 use service::Tenure;
 
 /// POP at one broker.

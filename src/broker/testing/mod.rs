@@ -29,11 +29,12 @@ use super::engine::machine::{Before, Host, Input, Inputs, Machine, Writing};
 use super::metadata::table::Table as _;
 use super::metrics::collector::Seen;
 use super::metrics::lag::Places;
-use super::metrics::snapshot::{Snapshot, pairs};
+use super::metrics::snapshot::Snapshot;
 use super::pull::handler;
 use super::runtime::readers;
 use crate::broker::engine::request::{Client, RequestId};
 use crate::broker::metadata::persistence::ConfigFile;
+use crate::broker::metrics::handler::pairs;
 
 /// Noon of some day.
 pub(super) const START: Millis = Millis(1_700_000_000_000);

@@ -21,7 +21,6 @@ mod checker;
 mod checkpoint;
 mod end_transaction;
 pub(crate) mod handler;
-mod metrics;
 mod reader;
 mod recently_ended;
 mod records;
@@ -42,11 +41,11 @@ use crate::protocol::ids::{Millis, Moment, PhysicalOffset, QueueId, QueueOffset}
 use crate::protocol::properties::key;
 use crate::store::{Append, Appended, NewMessage};
 
+pub use super::metrics::transactions::{Counts, FINISH_MILLIS_BOUNDS};
 use checker::Rounds;
 use checkpoint::Checkpoints;
 pub use checkpoint::{GROUP, Positions};
 pub use end_transaction::{Decision, End, Request};
-pub use metrics::{Counts, FINISH_MILLIS_BOUNDS};
 pub use reader::Found;
 use recently_ended::{Ended, RecentEnds};
 use records::{Fingerprint, Forms, Pending};

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::metrics::TopicCounts;
 use super::records::{Fingerprint, Pending};
+use crate::broker::metrics::transactions::TopicCounts;
 use crate::protocol::ids::{Moment, PhysicalOffset, QueueOffset};
 
 /// Bytes of new half messages that stay in memory: most are committed within milliseconds, and need not be read for it.

@@ -61,7 +61,7 @@ use crate::broker::ha::member_group::{Members, Presence};
 use crate::broker::ha::replication::catch_up::Copying;
 use crate::broker::ha::upstream::Upstream;
 use crate::broker::metrics::collector::Begun;
-use crate::broker::metrics::snapshot::pairs;
+use crate::broker::metrics::handler::pairs;
 use crate::broker::metrics::stages::Stages;
 use crate::broker::pull::long_poll::Pull;
 use batching::Crowd;

@@ -25,7 +25,7 @@ pub struct Counts {
 }
 
 impl Counts {
-    pub(super) fn commit(&mut self, took_millis: i64) {
+    pub(crate) fn commit(&mut self, took_millis: i64) {
         let millis = u64::try_from(took_millis).unwrap_or(0);
         self.commits[FINISH_MILLIS_BOUNDS.partition_point(|bound| *bound < millis)] += 1;
         self.finish_millis = self.finish_millis.saturating_add(millis);
@@ -33,13 +33,13 @@ impl Counts {
 }
 
 #[derive(Default)]
-pub(super) struct TopicCounts {
+pub(crate) struct TopicCounts {
     topics: BTreeMap<Arc<str>, Counts>,
     others: Option<Counts>,
 }
 
 impl TopicCounts {
-    pub(super) fn of(&mut self, topic: &Arc<str>) -> &mut Counts {
+    pub(crate) fn of(&mut self, topic: &Arc<str>) -> &mut Counts {
         match self.topics.len() < TOPICS_MAX || self.topics.contains_key(topic) {
             true => self.topics.entry(Arc::clone(topic)).or_default(),
             false => self.others.get_or_insert_default(),
@@ -47,17 +47,17 @@ impl TopicCounts {
     }
 
     /// Restarts the counters of a deleted topic. Its half messages stay counted until they leave the table.
-    pub(super) fn reset(&mut self, topic: &str) {
+    pub(crate) fn reset(&mut self, topic: &str) {
         if let Some(counts) = self.topics.get_mut(topic) {
             *counts = Counts { open: counts.open, ..Counts::default() };
         }
     }
 
-    pub(super) fn close_all(&mut self) {
+    pub(crate) fn close_all(&mut self) {
         self.topics.values_mut().chain(&mut self.others).for_each(|counts| counts.open = 0);
     }
 
-    pub(super) fn all(&self) -> Vec<(Option<Arc<str>>, Counts)> {
+    pub(crate) fn all(&self) -> Vec<(Option<Arc<str>>, Counts)> {
         let named = self.topics.iter().map(|(topic, counts)| (Some(Arc::clone(topic)), *counts));
         named.chain(self.others.map(|counts| (None, counts))).collect()
     }
