@@ -13,14 +13,13 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use crate::protocol::filter::is_tag_type;
-use crate::protocol::ids::{Moment, QueueOffset};
+use crate::protocol::ids::{Moment, QueueId, QueueOffset};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::sql92::{Filter, SyntaxError};
 use crate::store::{Batch, GetStatus, Patience, Read, ReadError, ReadRequest, View};
 
 use super::budget::FilterBudget;
 use crate::broker::error::Error;
-use crate::broker::pull::long_poll::Pull;
 
 /// Messages that one pull passes over at most before its consumer is told.
 pub const MESSAGES_MAX: i64 = 10_000;
@@ -73,20 +72,27 @@ impl Search {
         self.messages_left < MESSAGES_MAX
     }
 
-    /// Reads on from where the pull is. Without patience this may end early, with what was found by then.
-    pub(in crate::broker) fn read(&self, view: &View, pull: &Pull, patience: Patience) -> Result<Batch, ReadError> {
+    /// Reads up to `wanted` matching messages from `start`. Without patience this may end early, with what was found by then.
+    pub(in crate::broker) fn read(
+        &self,
+        view: &View,
+        topic: &str,
+        queue: QueueId,
+        start: QueueOffset,
+        wanted: usize,
+        patience: Patience,
+    ) -> Result<Batch, ReadError> {
         let (mut records, mut lengths) = (Vec::new(), Vec::new());
         let mut last: Option<Read> = None;
         let mut budget = FilterBudget::new(patience);
         let messages_max = READ_MESSAGES_MAX.min(self.messages_left);
         loop {
-            let from = last.as_ref().map_or(pull.from, |read| read.next);
+            let from = last.as_ref().map_or(start, |read| read.next);
             let request = ReadRequest {
-                topic: &pull.topic,
-                queue: pull.queue,
+                topic,
+                queue,
                 from,
-                max_messages: (pull.messages_max - lengths.len())
-                    .min(usize::try_from(messages_max - (from - pull.from)).unwrap_or(1)),
+                max_messages: (wanted - lengths.len()).min(usize::try_from(messages_max - (from - start)).unwrap_or(1)),
                 max_bytes: ENOUGH_BYTES,
                 filter: None,
             };
@@ -98,8 +104,8 @@ impl Search {
             let next = self.sift(&batch, from, &mut budget, &mut records, &mut lengths)?;
             let read = Read { next, ..batch.read };
             // With less than half of the room left, a read would be for few messages.
-            let is_enough = lengths.len() * 2 >= pull.messages_max || records.len() >= ENOUGH_BYTES;
-            if is_enough || budget.is_spent() || read.next - pull.from >= messages_max {
+            let is_enough = lengths.len() * 2 >= wanted || records.len() >= ENOUGH_BYTES;
+            if is_enough || budget.is_spent() || read.next - start >= messages_max {
                 return Ok(found(read, records, lengths));
             }
             last = Some(read);

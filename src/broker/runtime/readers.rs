@@ -312,7 +312,7 @@ pub(crate) fn read_batch(view: &View, pull: &Pull, patience: Patience) -> Result
 
 fn read_subscribed(view: &View, pull: &Pull, patience: Patience) -> Result<Batch, ReadError> {
     if let Some(search) = &pull.search {
-        return search.read(view, pull, patience);
+        return search.read(view, &pull.topic, pull.queue, pull.from, pull.messages_max, patience);
     }
     let wanted = |code: i64| pull.tags.matches(code);
     let filter: Option<&(dyn Fn(i64) -> bool + Sync)> = if pull.tags == TagFilter::All { None } else { Some(&wanted) };
