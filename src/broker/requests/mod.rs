@@ -20,7 +20,7 @@ use crate::protocol::command::Command;
 use crate::protocol::ids::Millis;
 use crate::protocol::requests::{Needs, Port};
 
-use super::admin::handler::query_message::Query;
+use super::admin::handler::query_message::{Query, query};
 use super::engine::action::Action;
 use super::engine::context::Turn;
 use super::engine::core::Core;
@@ -29,8 +29,13 @@ use super::ha::Leadership;
 use super::metadata::Catalogue;
 use super::metadata::creation_latency::Creation;
 use super::responses::{Answer, Answers};
+use crate::broker::clients::handler::lock::{lock_queues, unlock_queues};
+use crate::broker::clients::handler::{check_client_config, consumer_list, heartbeat, unregister_client};
 use crate::broker::engine::request::{Client, RequestId, ok_json};
 use crate::broker::ha::dledger::deferred_queries::ask_later;
+use crate::broker::offsets::handler::{max_offset, min_offset, query_consumer_offset, update_consumer_offset};
+use crate::broker::scheduled::timer::handler::recall::recall;
+use crate::broker::{lite, pop, transactions};
 
 /// From this version on a client says itself how often a message is tried (Java: `V3_4_9`).
 const CLIENT_SAYS_RECONSUME_TIMES: i32 = version::V3_4_9;
@@ -107,83 +112,58 @@ impl Core {
             request::SEND_REPLY_MESSAGE | request::SEND_REPLY_MESSAGE_V2 => {
                 return later(self.reply(now, to, from, command, actions));
             }
-            _ if super::lite::handler::is_meant(command) => {
-                return super::lite::handler::request(self, to, from.connection, command, actions);
+            _ if lite::handler::is_meant(command) => {
+                return lite::handler::request(self, to, from.connection, command, actions);
             }
             request::END_TRANSACTION | request::RESUME_CHECK_HALF_MESSAGE => {
-                return super::transactions::handler::handle(
-                    &mut self.transactions,
-                    &self.catalogue,
-                    &self.turn,
-                    to,
-                    command,
-                    actions,
-                );
+                let Core { transactions, catalogue, turn, .. } = self;
+                return transactions::handler::handle(transactions, catalogue, turn, to, command, actions);
             }
             request::PULL_MESSAGE | request::LITE_PULL_MESSAGE => {
                 return later(self.pull(now, to, from, command, actions));
             }
             request::POP_MESSAGE..=request::POLLING_INFO | request::BATCH_ACK_MESSAGE => {
-                return later(super::pop::handler::request(self, to, from, command, actions));
+                return later(pop::handler::request(self, to, from, command, actions));
             }
             request::RECALL_MESSAGE => {
-                actions.push(super::scheduled::timer::handler::recall::recall(
-                    &self.catalogue,
-                    &self.turn,
-                    to,
-                    from,
-                    command,
-                )?);
+                actions.push(recall(&self.catalogue, &self.turn, to, from, command)?);
                 return Ok(Outcome::Later);
             }
             own::WATCH_TABLES => return later(self.watch_tables(to, command, actions)),
             request::CONSUMER_SEND_MSG_BACK => return later(self.send_back(to, command, actions)),
             request::LOCK_BATCH_MQ => {
                 let Core { turn, clients, leadership, .. } = self;
-                return later(super::clients::handler::lock::lock_queues(
-                    clients, leadership, turn, to, command, actions,
-                ));
+                return later(lock_queues(clients, leadership, turn, to, command, actions));
             }
             request::QUERY_MESSAGE
             | request::VIEW_MESSAGE_BY_ID
             | request::SEARCH_OFFSET_BY_TIMESTAMP
             | request::GET_EARLIEST_MSG_STORETIME => {
-                return Ok(super::admin::handler::query_message::query(&self.turn, command)?.into());
+                return Ok(query(&self.turn, command)?.into());
             }
             request::QUERY_CONSUMER_OFFSET => {
-                super::offsets::handler::query_consumer_offset(&self.catalogue, &self.consumption, &self.turn, command)
+                query_consumer_offset(&self.catalogue, &self.consumption, &self.turn, command)
             }
             request::UPDATE_CONSUMER_OFFSET => {
                 let Core { turn, catalogue, consumption, .. } = self;
-                super::offsets::handler::update_consumer_offset(catalogue, consumption, turn, command)
+                update_consumer_offset(catalogue, consumption, turn, command)
             }
-            request::GET_MAX_OFFSET => super::offsets::handler::max_offset(&self.turn, command),
-            request::GET_MIN_OFFSET => super::offsets::handler::min_offset(&self.turn, command),
+            request::GET_MAX_OFFSET => max_offset(&self.turn, command),
+            request::GET_MIN_OFFSET => min_offset(&self.turn, command),
             own::QUEUE_ENDS => Ok(ok_json(&self.turn.view.queue_ends())),
             own::STEP_BACK => self.step_back(actions),
             request::HEART_BEAT => {
                 let Core { turn, catalogue, clients, .. } = self;
-                super::clients::handler::heartbeat(catalogue, clients, turn, from, command, actions)
+                heartbeat(catalogue, clients, turn, from, command, actions)
             }
-            request::UNREGISTER_CLIENT => super::clients::handler::unregister_client(
-                &self.catalogue,
-                &mut self.clients,
-                &self.turn,
-                from,
-                command,
-                actions,
-            ),
-            request::CHECK_CLIENT_CONFIG => {
-                super::clients::handler::check_client_config(&mut self.consumption, &self.turn, command)
+            request::UNREGISTER_CLIENT => {
+                unregister_client(&self.catalogue, &mut self.clients, &self.turn, from, command, actions)
             }
-            request::GET_CONSUMER_LIST_BY_GROUP => super::clients::handler::consumer_list(&self.clients, command),
-            request::UNLOCK_BATCH_MQ => super::clients::handler::lock::unlock_queues(
-                &mut self.clients,
-                &self.leadership,
-                &self.turn,
-                command,
-                actions,
-            ),
+            request::CHECK_CLIENT_CONFIG => check_client_config(&mut self.consumption, &self.turn, command),
+            request::GET_CONSUMER_LIST_BY_GROUP => consumer_list(&self.clients, command),
+            request::UNLOCK_BATCH_MQ => {
+                unlock_queues(&mut self.clients, &self.leadership, &self.turn, command, actions)
+            }
             _ => return self.dispatch_admin(now, to, from, command, actions),
         };
         Ok(answer?.into())
