@@ -1,39 +1,48 @@
-//! One broker: a mailbox, one owner task, a pure core, a store.
+//! One broker (Java: `BrokerController`): a mailbox, one actor task, a pure engine and a store.
 //!
 //! ```text
-//! dispatch --Request--> handle --mailbox--> actor --inputs--> machine: core (parts, requests/, hold, persist: pure) and store
-//!                                            ^  |                |
-//!             readers, I/O pool --results----+  +<---actions-----+
-//!                                               |
-//!                                reply slots, connections, other brokers, jobs, config/*.json
+//! dispatch --request--> handle --mailbox--> actor --events--> engine --> requests --> handler --> state
+//!                                            ^ |                                       |  ^         |
+//!              readers, I/O pool --results---+ +<---------------actions----------------+  +-effects-+
 //! ```
 //!
-//! What a broker knows is divided among parts. They own their tables, are tested alone and know nothing of each other; a function names those
-//! that it borrows, and all of them may look at the [`engine::context::Turn`]: time, settings, log, role. What needs most of them has the whole
-//! [`engine::core::Core`]: the order of events, the answer gate, changes of role, sends, pulls, and the entries of POP, lite topics and transactions.
+//! **Features** own their state and do not depend on each other:
 //!
 //! ```text
-//! catalogue/    topics, groups and their changes          clients/     who is connected, locks of queues
-//! consumption/  offsets, pulls that wait for messages     schedule/    what is delivered later
-//! answers/      who waits until a promise is safe         leadership/  who decides the role; logs of the others (role/, raft/, controlled/, replicas.rs)
-//! transactions/ half messages, until their producers decide
+//! send/          sends, batches, request-reply     pull/       pulls and long polling
+//! pop/           POP, acks, revive, assignment     lite/       lite topics
+//! transactions/  half messages, check-backs        retry/      retry topics and dead letters
+//! scheduled/     delay/ (levels) and timer/        clients/    heartbeats, queue locks, calls to clients
+//! responses/     responses that await durability   admin/      broker settings, statistics, message queries
+//! ha/            replication/, slave_sync/, acting_master/, dledger/, controller_mode/
 //! ```
 //!
-//! Two folders join parts, as requests do:
+//! **Shared modules** may be used by every feature:
 //!
 //! ```text
-//! pop/          the leases of consumption/ with topics and the log: polls, acks, messages that come again
-//! lite/         the same for lite topics, with their subscribers
+//! metadata/      topics, groups and their files    offsets/    consumer offsets and resets
+//! filter/        SQL92 and retry filters           metrics/    statistics, lag, snapshots
+//! error.rs       errors and their response codes
+//! engine/        only context, effects, event, request, scan, change_counter and internal_messages
 //! ```
 //!
-//! `retry_topics.rs` joins topics, offsets and POP for the admin operations that apply to retries.
+//! **Wiring** joins them: `engine/` (pure) holds all state and fixes the order of a turn, `requests/` routes request
+//! codes to handlers, and `runtime/` does the I/O.
 //!
-//! The actor drains its mailbox into one batch: many requests become one write, one sync, one round of replies. Pulls and
-//! lookups are read by tasks of their own from the store's view and do not pass through the append lane.
+//! Every feature and shared directory has the same shape. `mod.rs` describes it, state files hold its data and
+//! decisions, and `handler.rs` (or `handler/`) decodes requests and connects the state to the rest of the broker. State
+//! returns plain values or reports its own effect type. Only a handler names [`Action`](engine::action::Action),
+//! [`Core`](engine::core::Core) or another feature. `tests/repo/broker_features.rs` enforces this.
 //!
-//! Invariants: one task changes the state; every request is answered exactly once; nothing is answered before it is as safe
-//! as the flush mode promises; nothing is handed out above the confirmed offset.
-//! Must not know: who listens on which port, other brokers, NameServers.
+//! The actor drains its mailbox into one batch, called a turn: many requests share one write, one fsync and one round
+//! of responses. Pulls and lookups read the store's view in separate tasks and do not pass through the append path.
+//!
+//! Invariants:
+//! - Only the actor task changes the state.
+//! - Every request gets exactly one response, and not before its result is as durable as the flush mode promises.
+//! - No message above the confirmed offset is delivered.
+//!
+//! A broker does not know about listening ports, the other brokers of the container, or NameServers.
 
 pub mod admin;
 pub mod clients;

@@ -1,6 +1,8 @@
-//! Who is connected, and who has which queue for itself. Gone with the process: clients bring it again.
+//! Connected producers and consumers, and the queue locks of ordered consumers (Java: `ClientManageProcessor`,
+//! `ProducerManager`, `ConsumerManager`, `RebalanceLockManager`, `Broker2Client`).
 //!
-//! Must not know: topics, offsets, delay levels, who leads, who waits for an answer.
+//! Nothing here is persisted: after a restart, clients register and lock again. The state knows nothing about topics,
+//! offsets, delay levels, the broker's role or waiting responses.
 
 pub mod handler;
 pub mod lock_quorum;

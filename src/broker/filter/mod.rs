@@ -1,4 +1,9 @@
 //! Message filters that pulls and POP share (Java: `ExpressionMessageFilter`).
+//!
+//! `sql.rs` caches and applies SQL92 expressions, and `retry.rs` selects the records of a retry topic that a group
+//! receives. Tags are filtered by the store, using the hash in the consume queue.
+//!
+//! Invariant: one read or turn does a bounded amount of filtering and parsing before other tasks run (`budget.rs`).
 
 pub mod budget;
 pub mod retry;

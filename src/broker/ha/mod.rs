@@ -1,14 +1,16 @@
-//! Who decides what this broker is, and what the brokers of its name have of each other's logs.
+//! High availability: how a broker gets its role, and how the brokers of one name replicate each other.
 //!
 //! ```text
-//! decides:  the configuration, with role/ while it joins or acts      or its DLedger group, with quorum/ and raft/      or a Controller, with controlled/
-//! is now:   `Turn::role` and `Turn::identity`, which nobody else writes
+//! replication/      the commit log, in every mode     slave_sync/       topics, groups and offsets on a slave
+//! acting_master/    role from the configuration: the pre-online phase, and a slave that acts for its master
+//! dledger/          role from a Raft election         controller_mode/  role from a Controller
 //! ```
 //!
-//! Its methods stand with their subject: most in role/, raft/, controlled/, catch_up/, replicas.rs and queue_ends.rs, and what it tells other brokers and tools in
-//! requests/ha.rs.
+//! [`Leadership`] holds the state of these features together. Its methods are in their handlers. The features share
+//! `member_group.rs`, `upstream.rs` and `state_error.rs`.
 //!
-//! Must not know: clients, topics, offsets, delay levels, who waits for an answer.
+//! Invariant: only these handlers change `Turn::role` and `Turn::identity`. The state knows nothing about clients,
+//! topics, offsets, delay levels or waiting responses.
 
 pub mod acting_master;
 pub mod controller_mode;

@@ -1,21 +1,24 @@
-//! Lite topics: very many small queues below one topic, made by their first message. Each client subscribes to its own few, and gets the
-//! messages of each in order.
+//! Lite topics: very many small queues under one parent topic, each created by its first message (Java:
+//! `PopLiteMessageProcessor`, `LiteSubscriptionRegistry`). A client subscribes to a few and receives each one in order.
 //!
 //! ```text
-//! send with __LITE_TOPIC --> store/consume_queue/lite.rs: a second queue --arrival--.
-//! subscriptions.rs  who wants which queue ----------------------------+--> hints: queues to look at, for each client
-//! leases.rs         what is handed out; it ends by acks or by time ---'      |
-//! popping.rs        a poll of that client --> lease --> read --> answer <----'
+//! send with __LITE_TOPIC --> the store adds it to a second queue --arrival--.
+//! subscriptions.rs  which client wants which queue -------------------------+--> ready_queues.rs: hints for each client
+//! inflight.rs       leases, which end by acks or by timeout ----------------'      |
+//! pop.rs            a poll of that client --> lease --> read --> response <--------'
 //! ```
 //!
-//! As in Java, subscriptions and leases are in memory only: clients repeat the first every 30 s, and after a restart or
-//! at another leader a group goes on from its consumer offset. What the next leader must know goes through the log
-//! (`journal.rs`): which lite topics have expired (`expiry.rs`) and which clients were evicted (`evictions.rs`).
-//! `acks.rs` checks handles, `seeking.rs` and `admin.rs` move and delete, and `info.rs` answers mqadmin.
+//! As in Java, subscriptions and leases are kept in memory only. Clients repeat their subscriptions every 30 s, and
+//! after a restart or failover a group resumes from its consumer offset. What the next leader must know goes through
+//! the commit log (`journal.rs`): expired lite topics (`expiry.rs`) and evicted clients (`evictions.rs`). `ack.rs`
+//! checks receipt handles, `offset_reset.rs` and `handler/admin.rs` reset and delete, and `admin_queries.rs` serves
+//! mqadmin.
 //!
-//! Invariants: a group has at most one lease of a queue, and gets nothing behind it while it lasts; its offset passes
-//! only what was acknowledged or is gone; whatever lets a queue give messages again leaves a hint; nothing is handed out
-//! while the offsets do not reflect every dispatched deletion.
+//! Invariants:
+//! - A group has at most one lease per queue, and receives no later message while that lease lasts.
+//! - A group's offset passes only messages that were acknowledged or no longer exist.
+//! - Every event that makes a queue deliverable again leaves a hint.
+//! - Nothing is delivered until the offsets reflect every dispatched deletion.
 
 mod ack;
 mod admin_queries;

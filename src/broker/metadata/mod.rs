@@ -1,14 +1,20 @@
-//! The topics and groups of a broker, and what becomes of changes to them.
+//! Topics and consumer groups, and the files that store them (Java: `TopicConfigManager`, `SubscriptionGroupManager`).
 //!
 //! ```text
-//! topics.rs, groups.rs   the tables, each with its file     table.rs     what they have in common
-//! journal.rs             changes that a DLedger group has not committed yet
-//! uncommitted.rs         where in the log those changes are, and what no file has of them
-//! lookup.rs              as requests look for them, and are refused      creations.rs how long administrators wait for a change
+//! topics.rs, groups.rs   the two tables; table.rs has what they share, attributes.rs their attributes
+//! lookup.rs              lookups for requests, with the error for a missing entry
 //! destination.rs         where a waiting message goes after its topic has changed
+//! undo_log.rs            changes that a DLedger group has not committed yet
+//! uncommitted.rs         where those changes are in the commit log, and which of them no file has yet
+//! persistence.rs         when the JSON files are written; broker_config_file.rs does that for the properties file
+//! creation_latency.rs    how long administrators wait for a change
 //! ```
 //!
-//! Must not know: clients, offsets, delay levels, who leads, who waits for an answer.
+//! Invariants:
+//! - A change that was acknowledged is on disk.
+//! - In a DLedger group, the files hold only committed changes.
+//!
+//! Every feature may use this state. It knows nothing about clients, offsets, delay levels or the broker's role.
 
 pub mod attributes;
 pub mod broker_config_file;

@@ -1,10 +1,16 @@
-//! How far consumer groups have come (Java: `ConsumerOffsetManager`, `consumerOffset.json`).
+//! Consumer offsets (Java: `ConsumerOffsetManager`, `ConsumerManageProcessor`, `consumerOffset.json`).
 //!
 //! ```text
 //! commits, resets --> the table <--file.rs--> consumerOffset.json
-//!                      ^    ^-----copies.rs-- the table of a master, or of a slave that has acted for it
-//!                      '--> the log of a DLedger group
+//!                      ^    ^------merge.rs-- the table of a master, or of a slave that was acting master
+//!                      '--> the commit log of a DLedger group
 //! ```
+//!
+//! Every feature may use this state. `reset_plan.rs` tells a skip from a rewind; the request that resets offsets is in
+//! `clients/handler/broker_to_client.rs`.
+//!
+//! Invariant: an offset that was moved back or deleted stays so, whatever an older copy of the table says
+//! (`resets.rs`).
 
 mod file;
 pub mod handler;

@@ -1,20 +1,25 @@
-//! POP: the broker keeps track of each message that it gives to a group, and gives it out again unless it is acknowledged in time.
+//! POP consumption: the broker tracks each message that it delivers to a group, and redelivers it unless it is
+//! acknowledged in time (Java: `PopMessageProcessor`, `AckMessageProcessor`, `PopReviveService`).
 //!
 //! ```text
-//! pop --> polls.rs --planning.rs--> reading.rs (a scan) --granting.rs--> leases --journal.rs--> revive topic --> the answer
-//! ack, change of invisible time --acks.rs-------------------------------^ | ^                        |
-//!                                    retry topic <--revival.rs--time is over '-------replay.rs-------' at a start; Java's timers
+//! pop --> long_poll.rs --> read_plan.rs --> reader.rs --> delivery.rs --> inflight/ --> revive_log_writer.rs
+//! ack, change of invisible time --> ack.rs --------------------------------^ |  ^             | revive topic, response
+//!                               retry topic <-- revive.rs <-- timed out -----'  '-- revive_log_reader.rs (at start)
 //! ```
 //!
-//! The table is `consumption/leases`; this folder joins it with topics, offsets and the log, which it borrows as a `Context`. Requests only
-//! change memory. What follows from all of them is done once a turn, in the order of `Tenure::upkeep`, with one write.
+//! The state borrows topics, offsets and the log as a `Context`. Requests only change memory. Their consequences are
+//! applied once per turn with one write, in the order given by `service.rs`.
 //!
-//! `order.rs` makes the acks of ordered pops take effect in order. `timed.rs` matches checkpoints and acks that come out of timers.
+//! `ordered_ack.rs` applies the acks of ordered pops in queue order. `timer_records.rs` matches the checkpoints and
+//! acks that arrive through timers.
 //!
-//! Invariants: all state belongs to one tenure, which begins by reading the log, so a restart, a new leader and a failed write are the same
-//! case; an answer waits for its records as a producer's does; one read at a time serves all polls of a group and topic; a slave that acts for
-//! its master writes nothing, and commits no offset past a message that it has given out and that is not acknowledged. What it would have
-//! written, its master does when it is back (handover.rs).
+//! Invariants:
+//! - All state belongs to one run of the POP service, which starts by reading the log. A restart, a new leader and a
+//!   failed write are therefore the same case.
+//! - A response waits for its records to be durable, as a producer's does.
+//! - One read at a time serves all polls of a group and topic.
+//! - An acting master writes nothing, and commits no offset past a delivered message that is not acknowledged. Its
+//!   master writes the missing records when it returns (`handover.rs`).
 
 mod ack;
 mod admin_responses;

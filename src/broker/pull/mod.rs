@@ -1,4 +1,9 @@
 //! Pulling messages (Java: `PullMessageProcessor`, `PullRequestHoldService`).
+//!
+//! The handler validates a pull and passes it to a reader task, which responds if it finds messages. Otherwise the pull
+//! returns to the handler, which either responds or holds it in `long_poll.rs` until a message arrives or it times out.
+//!
+//! Invariant: no message above the confirmed offset is delivered.
 
 pub mod handler;
 pub mod long_poll;

@@ -1,9 +1,9 @@
-//! What a broker does for each request, pure: one file per family, header in, checks, actions out.
+//! Request routing: maps a request code to its feature's handler (Java: `BrokerController.registerProcessor`). Pure.
 //!
 //! ```text
-//! code -> what it needs (protocol/requests.rs) -> refused by who has not that: joining, member, slave
-//!      -> dispatch (below) -> family -> Ok: the answer comes now or with a later event
-//!                                    -> Err(Error): Error::to_response, the one map of errors to codes
+//! code -> its requirements (protocol/requests.rs) -> rejected if a pre-online broker, follower or slave cannot meet them
+//!      -> dispatch (below; admin.rs) -> handler -> Ok: the response is sent now or after a later event
+//!                                               -> Err: Error::to_response, the only mapping of errors to codes
 //! ```
 
 mod admin;

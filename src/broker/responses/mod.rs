@@ -1,6 +1,11 @@
-//! Answers that wait until what they promise is safe: in the log, at the slaves, in its file.
+//! Responses that wait until their result is durable: in the commit log, on the slaves, or in a metadata file (Java:
+//! `GroupCommitService`, `GroupTransferService`).
 //!
-//! Must not know: what was asked, topics, clients, offsets, who leads.
+//! `waiters.rs` waits for flushes, replicas and DLedger commits, and `slave_sync_waiters.rs` for slaves to have changed
+//! metadata. `handler.rs` is the gate that these responses pass.
+//!
+//! Invariant: success is not reported before the promised durability is reached. The state here knows nothing about the
+//! request, topics, clients, offsets or the broker's role.
 
 pub(crate) mod handler;
 pub mod slave_sync_waiters;

@@ -1,6 +1,7 @@
-//! Messages that are delivered later.
+//! Messages that are delivered later: by delay level (`delay/`) or at a given time (`timer/`).
 //!
-//! Must not know: who is connected, topics, offsets, who leads, who waits for an answer.
+//! [`Schedule`] holds the state of both features. That state knows nothing about clients, topics, offsets, the broker's
+//! role or waiting responses.
 
 pub mod delay;
 pub mod timer;

@@ -1,21 +1,27 @@
-//! Transactions: a message is stored unseen, and becomes readable when its producer commits it.
+//! Transactional messages (Java: `TransactionalMessageServiceImpl`, `EndTransactionProcessor`). A half message is
+//! stored invisibly and becomes readable when its producer commits it.
 //!
 //! ```text
-//! send ---> half message --commit (ending.rs)----> the message in its topic    + operation
-//!             |     ^    --rollback-------------->                               operation
-//!   a round   |     |
-//!  (rounds.rs)+-----+ a copy, and the producer group is asked                  + operation
-//!             +-----> asked too often: TRANS_CHECK_MAX_TIME_TOPIC, until 323   + operation
-//!             +-----> its topic was deleted:                                    operation
-//!             '-----> at an acting slave: another master takes it over
+//! send ---> half message --commit (end_transaction.rs)--> the message in its topic      + op record
+//!             |     ^    --rollback--------------------->                                 op record
+//!  check-back |     |
+//! (checker.rs)+-----+ a copy is appended, and the producer group is asked               + op record
+//!             +-----> checked too often: TRANS_CHECK_MAX_TIME_TOPIC, until request 323  + op record
+//!             +-----> its topic was deleted:                                              op record
+//!             '-----> on an acting master: another master takes it over
 //! ```
 //!
-//! An operation says that a half message is done with. The records are Java's (`forms.rs`), and the log is the truth: whoever begins to
-//! lead reads it from the oldest half message that may be open (`replay.rs`). Two consumer offsets say where that is (`checkpoint.rs`).
+//! An op record marks a half message as finished. Records have Java's format (`records.rs`). The commit log is the
+//! source of truth: a new leader replays it from the oldest half message that may be open (`replay.rs`). Two consumer
+//! offsets store that position (`checkpoint.rs`).
 //!
-//! Invariants: a transaction has one open half message, whichever of its copies a producer names; what replaces a half message is written
-//! before its operation, in one append; a committed message counts as the operation; the offsets pass nothing whose end could still be lost.
-//! Must not know: topics, clients, who decides the role.
+//! Invariants:
+//! - A transaction has one open half message, whichever of its copies a producer names.
+//! - The replacement of a half message is written before its op record, in the same append.
+//! - A committed message counts as the op record.
+//! - The checkpoint offsets never pass a transaction whose end could still be lost.
+//!
+//! The state knows nothing about topics, clients or how the broker's role is decided.
 
 mod checker;
 mod checkpoint;

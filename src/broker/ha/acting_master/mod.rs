@@ -1,21 +1,26 @@
-//! The part a broker plays in its group: joining, serving as master or slave, acting for a master that is gone (Java:
-//! `BrokerController.isIsolated`, `BrokerPreOnlineService`, `changeSpecialServiceStatus`).
+//! The role of a broker in a configured master-slave group: pre-online, serving, or acting for a master that is down
+//! (Java: `BrokerController.isIsolated`, `BrokerPreOnlineService`, `changeSpecialServiceStatus`).
 //!
 //! ```text
 //!                 enableSlaveActingMaster, totalReplicas > 1
-//! start ----------------------------------------------------> joining --(joining/)----> online
-//!    \-- any other broker ---------------------------------------------------------------^
+//! start ----------------------------------------------------> pre-online --(pre_online/)--> online
+//!    \-- any other broker --------------------------------------------------------------------^
 //!
-//! online slave:  plain <--- members without a smaller id / with one ---> acting
+//! online slave:  plain <--- a member with a smaller id is alive / none is ---> acting master
 //! ```
 //!
-//! A joining broker is not registered and refuses what would make it differ from the others; it tells and answers where logs are.
-//! An acting slave takes no messages either: it gives them out, locks queues, and has what comes due of the delay levels stored by
-//! another master (`Action::Escape`). Who acts is no vote: each slave looks at the members its NameServers name, so for a moment there
-//! may be two, which costs messages that come twice and loses none. A master that is back has its slaves step back first (stepping_back.rs).
+//! A pre-online broker is not registered. It rejects requests that would make it differ from the others, and only
+//! exchanges the positions of logs. An acting master accepts no sends either. It serves consumers, locks queues, and
+//! has another master store the delayed messages that come due (`escape.rs`).
 //!
-//! Invariants: a broker that has left joining does not go back; a master never acts; a joining broker delivers nothing; a master that
-//! joins lets no follower in, and begins no epoch, before it has what its followers have.
+//! There is no election: each slave looks at the members that its NameServers report. Two slaves may therefore act at
+//! once for a moment, which can duplicate messages but loses none. A returning master first makes its slaves step down
+//! (`handler/step_down.rs`).
+//!
+//! Invariants:
+//! - A broker never returns to the pre-online phase, and delivers nothing during it.
+//! - A master is never an acting master.
+//! - A pre-online master accepts no slave and starts no epoch until it has everything that its slaves have.
 
 pub mod escape;
 pub(crate) mod handler;

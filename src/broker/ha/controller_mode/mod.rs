@@ -1,24 +1,29 @@
-//! A broker whose role a Controller decides (`enableControllerMode`; Java: `ReplicasManager`, `AutoSwitchHAService`). Pure, but for `files.rs`.
+//! Controller mode: a Controller decides the broker's role (`enableControllerMode`; Java: `ReplicasManager`,
+//! `AutoSwitchHAService`). Pure, except for `identity_files.rs`.
 //!
 //! ```text
-//! Controllers <--id, heartbeats, 1001--> session --Assignment--> replica --Effect--> entry: the broker's role, its log, its answers
+//! Controllers <--id, heartbeats, 1001--> session --Assignment--> replica --Effect--> handler: role, log, responses
 //!                                                                   |
-//!                            as master: lease (may it write?), sync_set (who must have a message, what is confirmed)
+//!                  as master: lease (may it write?), sync_state_set (which replicas need a message, what is confirmed)
 //!
-//! waiting --named--> promoting --numbers known, log synced--> opening --epoch on disk--> marking --> leading --hands over--> waiting
-//!    \--another is named--> slave: asks it where its log is (906), cuts back what it has not, copies on
+//! waiting --elected--> promoting --offsets known, log flushed--> opening --epoch on disk--> marking --> leading
+//!    |  ^-------------------------------------------hands over----------------------------------------------'
+//!    '--another is elected--> slave: asks for the master's HA address (906), truncates what that lacks, replicates
 //! ```
 //!
-//! The log goes over the links of `replication/` with the master epoch as their term, the tables as between any master and slave. The role changes
-//! the way that of a DLedger member does (`raft/entry.rs`).
+//! The log is replicated by `replication/` with the master epoch as the term, and metadata as between any master and
+//! slave. The role changes in the same way as that of a DLedger member (`ha/dledger/handler/`).
 //!
 //! Invariants:
-//! - A master epoch is led by one life of one replica, once. Whoever is named again after a restart has a new election held.
-//! - A master writes only while nobody else can: under a lease of the Controller, or while all who could be elected have promised not to lead.
-//! - Whoever the Controller may take for a member of the SyncStateSet has all that is confirmed, or says that it is in doubt.
-//! - Nobody leaves the set before what it has confirmed is on the master's disk.
+//! - A master epoch is led once, by one incarnation of one replica. A replica that is still named master after a
+//!   restart requests a new election.
+//! - A master writes only while no other replica can: under a lease from the Controller, or while all electable
+//!   replicas have promised not to lead.
+//! - Every replica that the Controller may consider a member of the SyncStateSet has all confirmed messages, or reports
+//!   suspected log loss.
+//! - A replica leaves the set only after everything that it confirmed is on the master's disk.
 //!
-//! Must not know: sockets, how the Controllers agree.
+//! This feature knows nothing about sockets or how the Controllers reach consensus.
 
 pub(crate) mod handler;
 mod identity_files;

@@ -1,23 +1,32 @@
-//! A broker whose log belongs to a DLedger group: what it does when [`crate::quorum`] says that it leads, follows or has committed something. Pure.
+//! DLedger mode: how a broker reacts when [`crate::quorum`] reports that it leads, follows or has committed records
+//! (Java: `DLedgerRoleChangeHandler`, `DLedgerCommitLog`). Pure, except for `state_file.rs`.
 //!
 //! ```text
-//! envelopes, links' reports, disk, time --> quorum --> Save -> raftState      Send -> an envelope to another member
+//! envelopes, link reports, disk, time --> quorum --> Save: write raftState      Send: an envelope to another member
 //!
-//!  Elected:    the store counts every queue's next number --> led --> Mark: the marker goes into the log --> Leads: role SYNC_MASTER
-//!  StepsDown:  whoever waits is answered, role SLAVE, the log takes a leader's bytes again, of that term alone
-//!  Commit:     the store shows it, producers are answered
+//! Elected:    the store computes each queue's next offset --> Mark: append the marker --> Leads: role SYNC_MASTER
+//! StepsDown:  waiting requests get a response, role SLAVE, the log accepts bytes from the leader of that term only
+//! Commit:     the store makes the records visible, and producers get their responses
 //! ```
 //!
-//! A leader is a SYNC_MASTER with id 0 from the moment its marker is in its log, everybody else a SLAVE whose id is its number and one (Java:
-//! `DLedgerRoleChangeHandler`). Nothing waits for dispatch: the numbers of records that are not dispatched yet are counted. Topics and
-//! groups go through the log (tables.rs): a change is acknowledged when it is committed, and whoever is elected has it, also when it has not dispatched it.
-//! Consumer offsets come from the leader as a slave's do, over the address that the leader's greeting names, ten times a second, and through the log
-//! (offsets.rs), where they survive all members.
+//! A leader is a SYNC_MASTER with id 0 as soon as its marker is in its log. Every other member is a SLAVE whose id is
+//! its member number plus one. A new leader does not wait for dispatch: it counts the records that are not dispatched
+//! yet.
 //!
-//! Invariants: the epoch a leader writes has the number of its term; bytes, cuts and epochs of a link of another term are refused; an
-//! answer is given for a commit of the term in which the message was appended, or the waiter is told that nobody knows; nothing committed is cut away:
-//! the member fails instead, and its neighbours live on.
-//! Must not know: sockets, how envelopes travel.
+//! Topics and groups go through the log (`handler/metadata.rs`). A change is acknowledged when it is committed, and
+//! every later leader has it, even before dispatching it. Followers fetch consumer offsets as a slave does, ten times a
+//! second, from the address in the leader's handshake. Offsets also go through the log (`handler/offsets.rs`), where
+//! they survive the failure of all members.
+//!
+//! Invariants:
+//! - The epoch that a leader writes has the number of its term.
+//! - Bytes, truncations and epochs from a link of another term are rejected.
+//! - A send succeeds only by a commit in the term in which it was appended. Otherwise its outcome is reported as
+//!   unknown.
+//! - Committed records are never truncated. The member fails instead, and the other brokers of the container keep
+//!   running.
+//!
+//! This feature knows nothing about sockets or how envelopes are transported.
 
 pub(crate) mod deferred_queries;
 pub(crate) mod handler;

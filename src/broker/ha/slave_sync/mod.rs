@@ -1,29 +1,36 @@
-//! What a slave copies of its master besides the log: topics, consumer groups, consumer offsets, positions of the delay levels
-//! (Java: `SlaveSynchronize`, 21, 201, 43, 45).
+//! Slave metadata sync: topics, consumer groups, consumer offsets and delay offsets, which are not in the commit log
+//! (Java: `SlaveSynchronize`; requests 21, 201, 43 and 45).
 //!
 //! ```text
-//! Upstream (registration, or a master beside it) --> plan (pure): what to ask now --> shell --call--> master
-//!                                                      ^---- what it answered -----------'
-//!                                                      '--> Fetched --mailbox of the actor--> adopt (pure, part of the core)
+//! Upstream (registration, or a local master) --> plan.rs (pure): what to request --> task.rs --> master
+//!                                                  ^------- its response ------------'
+//!                                                  '--> Fetched --mailbox--> handler/slave.rs adopts it
 //! ```
 //!
-//! A master of ours is watched (watch.rs): it holds a question until one of its tables is another one than the slave has, so the slave
-//! has it a moment later; and a SYNC_MASTER answers whoever creates a topic or group when its slaves have it on disk (answers/copies.rs).
+//! An mqcontainer master is watched (`watch.rs`): it holds a request until one of its tables differs from the slave's,
+//! so the slave has a change moments later. A SYNC_MASTER acknowledges a new topic or group only when its slaves have
+//! it on disk (`responses/slave_sync_waiters.rs`).
 //!
-//! A Java master is polled: each table is asked for at once when the master is found or comes back, then every second, and a second later
-//! for each 64 KiB of its last answer, at most every minute (Java: always every minute). Topics and groups are asked for with a page of one entry, which carries the version of the table; all
-//! of it is fetched only when that version is another one than before. A master before 5.3 knows no pages and answers all at once.
-//! So what a Java master changed in its last second may be missing in a slave that is promoted: a topic or group of
-//! that second is there after the next sending or heartbeat, offsets of that second mean that messages come twice, none is lost.
-//! Of a master of ours that is true of offsets of its last tenth of a second.
+//! A Java master is polled. Each table is requested as soon as the master is found or returns, and then every second,
+//! plus one second for each 64 KiB of the last response, up to one minute (a Java slave always waits a minute). Topics
+//! and groups are probed with a page of one entry, which carries the table's version, and fetched whole only if the
+//! version has changed. A master older than 5.3 has no paging and always returns everything.
 //!
-//! In a DLedger group a change of a topic or group is a record of the log (`broker/ha/dledger/handler/metadata.rs`); a member that has found its leader copies
-//! the tables once, for what is not in the log, and takes a copy only when it holds as much of the log as its own does.
+//! A promoted slave may therefore lack the changes of a Java master's last second. A missing topic or group returns
+//! with the next send or heartbeat. Missing offsets cause redelivery, but no loss. With an mqcontainer master, this
+//! applies only to the offsets of the last 100 ms.
 //!
-//! Invariants: a slave makes no topic and no group itself, so its tables are its master's of some moment; a
-//! table is adopted whole or not at all; an empty or failed answer changes nothing; a master whose table is older than
-//! the slave's deletes nothing. Offsets that only the slave has, because consumers committed them here while the
-//! master was away, stay. Must not know: how the log is copied.
+//! In a DLedger group, a change of a topic or group is a record in the log (`ha/dledger/handler/metadata.rs`). A member
+//! that has found its leader fetches the tables once, for what is not in the log, and adopts a table only if it
+//! reflects at least as much of the log as its own.
+//!
+//! Invariants:
+//! - A slave creates no topic or group itself, so its tables equal its master's at some point in time.
+//! - A table is adopted whole or not at all, and an empty or failed response changes nothing.
+//! - A master whose table is older than the slave's deletes nothing.
+//! - Offsets that consumers committed on the slave while the master was down are kept.
+//!
+//! This feature does not know how the commit log is replicated.
 
 pub mod handler;
 mod plan;

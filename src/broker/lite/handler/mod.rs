@@ -1,4 +1,4 @@
-//! Where the broker's turn meets lite topics: requests, arrivals, time.
+//! Connects lite topics to the broker: requests, newly dispatched messages and the work of each turn.
 
 pub(crate) mod admin;
 

@@ -1,8 +1,9 @@
-//! Counts per topic and group with Java's three windows (`BrokerStatsManager`, `StatsItem`), and the broker's totals
-//! behind `brokerStatus` (`StoreStatsService`).
+//! Counts per topic and group over Java's three windows (Java: `BrokerStatsManager`, `StatsItem`), and the broker's
+//! totals for `brokerStatus` (Java: `StoreStatsService`).
 //!
-//! The windows of a key that saw nothing for two days are forgotten, and with a topic or group that is gone all of it, so that those that
-//! come and go leave nothing behind. Totals never go back while their key is there, nor do those of the keys that have no series of their own.
+//! The windows of a key are dropped after two days without activity, and all its counts when its topic or group is
+//! deleted, so short-lived keys do not leak memory. A total never decreases while its key exists, and neither does the
+//! shared total of the keys that have no series of their own.
 
 mod counts;
 pub mod series;

@@ -1,4 +1,5 @@
-//! Where the core meets POP: its role decides whether there is a tenure, and its answers wait where all others do.
+//! Connects POP to the broker: the role decides whether the POP service runs, and its responses wait for durability
+//! like all others.
 
 pub(crate) mod admin;
 pub mod assignment;

@@ -1,19 +1,20 @@
-//! Messages that were popped and are not acknowledged yet. Pure.
+//! In-flight messages: popped and not yet acknowledged (Java: `PopCheckPoint`). Pure.
 //!
 //! ```text
 //! Cursor of a group in a queue:   0  1  2  3  4  5  6  7  8          a lease: one message in flight
 //!                                    |     |  |        ^ next
 //! Checkpoint: leases that end together   [1]   [3  4]
 //!
-//! Hidden --its time is over--> Expired --copied to the retry topic--> gone
-//!    |                            '--ordered, or no copy can be written--> Visible --popped again from its place--> another checkpoint
-//!    '--acknowledged--> gone
+//! Hidden --invisible time ends--> Expired --copied to the retry topic--> removed
+//!    |                               '--ordered, or copy cannot be written--> Visible --popped again--> new checkpoint
+//!    '--acknowledged--> removed
 //! ```
 //!
-//! The table is what the records of the revive topic (`records.rs`) add up to, from any place before its oldest checkpoint on.
+//! Replaying the revive topic (`records.rs`) from any offset before the oldest checkpoint rebuilds the table.
 //!
-//! Invariants: a message has one lease at most; no checkpoint is empty; a group's committed offset passes a message in flight only when its
-//! checkpoint is safe in the log (`commits.rs`).
+//! Invariants:
+//! - A message has at most one lease, and no checkpoint is empty.
+//! - A committed offset passes an in-flight message only once its checkpoint is durable (`offset_commit.rs`).
 
 mod checkpoint;
 pub mod offset_commit;

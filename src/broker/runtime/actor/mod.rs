@@ -1,14 +1,15 @@
-//! The owner task of a broker: gives its machine what has come, and carries out what the machine wants.
+//! The actor task of a broker. It passes inputs to the machine and carries out the resulting actions.
 //!
 //! ```text
-//! wait for one -> drain mailbox and results -> a turn of the machine, which gives back what is to be done (host.rs) -> wait
-//! until it is told to stop or the store fails (ending.rs)
+//! wait for an input -> drain mailbox and results -> run one turn -> carry out its actions (host.rs) -> wait
+//! until it is told to stop or the store fails (shutdown.rs)
 //! ```
 //!
-//! Work for the I/O pool is in jobs.rs, what it asks of clients in calls.rs, other brokers in group.rs, what a member of a
-//! DLedger group needs in raft.rs.
+//! Jobs for the I/O pool are in `io_jobs.rs`, requests to clients in `client_calls.rs`, requests to other brokers in
+//! `broker_calls.rs`, and the I/O of a DLedger member in `dledger.rs`.
 //!
-//! Must not decide: what a request means is the core's business, what a disk does the store's, what comes first the machine's.
+//! The core decides what a request means, the store what happens on disk, and the machine what comes first. The actor
+//! decides none of these.
 
 mod assignment;
 mod backpressure;

@@ -1,4 +1,9 @@
-//! Delay levels (Java: `ScheduleMessageService`).
+//! Delay levels (Java: `ScheduleMessageService`, `delayOffset.json`).
+//!
+//! A delayed message waits in its level's queue of `SCHEDULE_TOPIC_XXXX`. `levels.rs` tracks the progress of each
+//! level, and the handler copies due messages to their real topic.
+//!
+//! Invariant: the file never holds an offset whose delivered copy has not been flushed.
 
 pub(crate) mod copies;
 pub(crate) mod handler;

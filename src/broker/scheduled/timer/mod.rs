@@ -1,4 +1,13 @@
-//! Timer messages (Java: `TimerMessageStore`, `RecallMessageProcessor`).
+//! Timer messages and their recall (Java: `TimerMessageStore`, `RecallMessageProcessor`).
+//!
+//! `enqueue.rs` moves a message to the timer topic, where the store's timer wheel (`store/timers/`) indexes it.
+//! `handler/dequeue.rs` delivers due timers, one batch at a time (`dequeue_state.rs`). `handler/recall.rs` cancels a
+//! timer.
+//!
+//! Invariants:
+//! - A timer is delivered once across changes of leader, because progress records enclose its message in the commit
+//!   log.
+//! - A recall that was acknowledged stays in force, and repeating it changes nothing.
 
 pub mod dequeue_state;
 pub mod enqueue;

@@ -1,4 +1,5 @@
-//! What the core does for [`super::pre_online`]: the questions, what their answers change, what is refused meanwhile.
+//! Connects the pre-online phase and the acting master role to the broker: the requests to other members, the changes
+//! that their responses cause, and the requests that are rejected meanwhile.
 
 pub(crate) mod step_down;
 

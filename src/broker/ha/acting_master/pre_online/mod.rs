@@ -1,25 +1,27 @@
-//! What a broker does before it takes part in its group (Java: `BrokerPreOnlineService`). Pure.
+//! The pre-online phase: what a broker does before it joins its group (Java: `BrokerPreOnlineService`). Pure.
 //!
 //! ```text
-//! master: for each other member, by id:  1007 "what is in your log?" -> more than here: fetch it -> next
-//!         then lead: a new epoch begins where the log ends, and followers are let in
-//!         for each other member, by id:  906 "follow me" -> its link stands -> its topics and groups, if they are newer
-//!                                        -> "step back", and its popped messages -> its delay offsets, its timers, its consumer offsets -> next
-//! slave:  906 to the master, "where is your log?" -> the link stands -> online
-//! nobody else, or a slave without a master: online at once
-//! any failure: again after a second, with the members of that moment
+//! master: for each other member, by id:  1007: query its log -> if it has more, fetch that -> next
+//!         then lead: a new epoch starts at the end of the log, and slaves may connect
+//!         for each other member, by id:  906: tell it to follow -> it connects -> its topics and groups, if newer
+//!                                        -> it steps down and returns its in-flight POP messages
+//!                                        -> its delay offsets, timers and consumer offsets -> next
+//! slave:  906: ask the master for its HA address -> connect -> online
+//! no other member, or a slave without a master: online at once
+//! any failure: retry after a second, with the members known then
 //! ```
 //!
-//! A master whose copy does not count (`give-way`) leads only when it has the whole log of one slave, however long that takes and however often it
-//! is started meanwhile.
+//! A master that was told to resync (`give-way`) leads only once it has the whole log of one slave, however long that
+//! takes and however often it is restarted meanwhile.
 //!
-//! A master whose last life did not end in order, and that had slaves, does the same without `enableSlaveActingMaster`: nobody names
-//! them to it, but they come to its port for the log by themselves. It waits for them a few seconds, and no longer.
+//! A master that had slaves and did not shut down gracefully does the same even without `enableSlaveActingMaster`. The
+//! NameServers do not report its slaves then, but they connect to its HA port by themselves. It waits a few seconds for
+//! them.
 //!
-//! While the master was away its slave has let consumers go on and has delivered delayed messages: a master that came back with its
-//! own old offsets would have all of that done twice. And a master that has lost power with ASYNC_FLUSH has less of its log than the
-//! slaves which have acknowledged it: were they to follow at once, they would be cut back, and what producers were told is stored
-//! would be gone. So it follows them first. Java has no such step: there the logs differ from then on.
+//! There are two reasons for this phase. While the master was down, its slave served consumers and delivered delayed
+//! messages, and the master's old offsets would repeat all of that. Also, after a power failure with ASYNC_FLUSH, a
+//! master has a shorter log than the slaves that acknowledged it. If they followed at once they would be truncated, and
+//! acknowledged messages would be lost, so the master follows them first. Java has no such step, and its logs diverge.
 
 use std::collections::{BTreeMap, BTreeSet};
 

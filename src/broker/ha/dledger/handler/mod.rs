@@ -1,4 +1,5 @@
-//! What the core does for [`super::Member`]: Raft's actions become the broker's, the broker's news become Raft's events.
+//! Connects a [`super::Member`] to the broker: Raft's actions become broker actions, and broker events become Raft
+//! events.
 
 pub(crate) mod deferred_offset_queries;
 pub(crate) mod metadata;

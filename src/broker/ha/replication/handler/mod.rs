@@ -1,4 +1,4 @@
-//! The core's part in replication: what followers have, who is waiting for them, what the leader sends.
+//! Connects replication to the broker: the progress of slaves, the responses that wait for it, and what a master sends.
 
 pub(crate) mod admin;
 pub mod slave;
