@@ -29,13 +29,13 @@ const SHAPELESS: [&str; 8] = ["common", "util", "utils", "manager", "impl", "hel
 const REQUIRED_PACKAGES: [&str; 7] =
     ["tokio", "tokio-util", "toml", "serde", "crossbeam-channel", "metrics", "metrics-exporter-prometheus"];
 
-struct Source {
+pub(crate) struct Source {
     /// Relative to the package.
-    path: PathBuf,
+    pub(crate) path: PathBuf,
     /// All of it.
     text: String,
     /// Lines before the tests of the file.
-    code: String,
+    pub(crate) code: String,
 }
 
 impl Source {
@@ -47,7 +47,7 @@ impl Source {
     }
 
     /// Whole files of tests: folders and files named so, and `testing.rs`, which only tests declare.
-    fn is_test(&self) -> bool {
+    pub(crate) fn is_test(&self) -> bool {
         self.path.components().any(|part| {
             part.as_os_str()
                 .to_str()
@@ -56,7 +56,7 @@ impl Source {
     }
 }
 
-fn sources(folder: &str) -> Vec<Source> {
+pub(crate) fn sources(folder: &str) -> Vec<Source> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut waiting = vec![root.join(folder)];
     let mut sources = Vec::new();
@@ -127,42 +127,6 @@ fn nobody_knows_a_floor_above() {
         }
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
-}
-
-/// A request borrows the parts of a broker that it needs; none of them knows another one, or who asks.
-#[test]
-fn no_part_of_a_broker_names_another() {
-    const PARTS: [&str; 6] = ["answers", "catalogue", "clients", "consumption", "schedule", "transactions"];
-    /// What all of them may look at.
-    const SHARED: [&str; 6] = ["action", "changes", "error", "event", "scan", "turn"];
-    let mut wrong = Vec::new();
-    for part in PARTS {
-        for source in sources(&format!("src/broker/{part}")) {
-            let named = source.code.split("broker::").skip(1).map(known_to_word);
-            let from_above = source.code.split("use super::super::").skip(1).map(known_to_word);
-            let others = named.chain(from_above).filter(|name| *name != part && !SHARED.contains(name));
-            wrong.extend(others.map(|other| format!("{} names {other}", source.path.display())));
-        }
-    }
-    assert!(wrong.is_empty(), "{wrong:#?}");
-}
-
-/// A method of the core can reach every part. That is for the order of a turn, the answer gate, changes of role and the few requests that need
-/// most parts; anything new is to name those that it borrows.
-#[test]
-fn few_functions_have_a_whole_broker() {
-    const METHODS_MAX: usize = 110;
-    let mut methods = 0;
-    for source in sources("src/broker") {
-        let blocks = source.code.split("\nimpl Core {\n").skip(1).filter_map(|rest| rest.split("\n}\n").next());
-        methods += blocks.flat_map(str::lines).filter(|line| *line == "    }").count();
-    }
-    assert!((1..=METHODS_MAX).contains(&methods), "the core has {methods} methods");
-}
-
-/// The name at the beginning of a path.
-fn known_to_word(path: &str) -> &str {
-    path.split(|character: char| !character.is_ascii_alphanumeric() && character != '_').next().unwrap_or_default()
 }
 
 #[test]

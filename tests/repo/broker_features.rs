@@ -1,0 +1,246 @@
+//! Keeps the features of `src/broker/` apart: only a handler names `Action`, `Core` or another feature.
+//!
+//! The check resolves every path in a state file to the module that defines the item, following `super::`, brace lists,
+//! renames and re-exports.
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed assumption should fail the test")]
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::source_rules::sources;
+
+/// Directories that join the features, and may therefore name all of them.
+const WIRING: [&str; 3] = ["engine", "requests", "runtime"];
+
+/// Directories whose subdirectories are features. Their `mod.rs` holds the state of these features together.
+const GROUPS: [&str; 2] = ["ha", "scheduled"];
+
+/// Modules that any state file may name. They follow the rule themselves, so nothing leaks through them.
+const SHARED: [&str; 14] = [
+    "engine::change_counter",
+    "engine::context",
+    "engine::effects",
+    "engine::internal_messages",
+    "engine::request",
+    "engine::scan",
+    "error",
+    "filter",
+    "ha::member_group",
+    "ha::state_error",
+    "ha::upstream",
+    "metadata",
+    "metrics",
+    "offsets",
+];
+
+/// The way back into the broker: a read or a background task reports its result as an event, through the runtime.
+const INPUT: [&str; 2] = ["engine::event", "runtime"];
+
+/// The segments of a path.
+type Path = Vec<String>;
+
+/// The paths that one file mentions, as written.
+#[derive(Default)]
+struct Module {
+    /// The target of each imported name.
+    imports: BTreeMap<String, Path>,
+    /// Imports and paths in the code.
+    paths: Vec<Path>,
+}
+
+/// Splits code into names, `::` and single characters. Comments and string literals are dropped.
+fn tokens(code: &str) -> Vec<&str> {
+    let is_name = |character: char| character.is_alphanumeric() || character == '_';
+    let (mut tokens, mut rest) = (Vec::new(), code.trim_start());
+    while let Some(first) = rest.chars().next() {
+        let length = match first {
+            '/' if rest.starts_with("//") => rest.find('\n').unwrap_or(rest.len()),
+            ':' if rest.starts_with("::") => 2,
+            '\'' if rest.starts_with("'\"'") => 3,
+            '"' => {
+                let mut is_escaped = true;
+                let is_end = |character| {
+                    let is_end = character == '"' && !is_escaped;
+                    is_escaped = character == '\\' && !is_escaped;
+                    is_end
+                };
+                rest.find(is_end).expect("a string literal ends") + 1
+            }
+            _ if is_name(first) => rest.find(|character| !is_name(character)).unwrap_or(rest.len()),
+            _ => first.len_utf8(),
+        };
+        let (token, after) = rest.split_at(length);
+        if !token.starts_with("//") && first != '"' {
+            tokens.push(token);
+        }
+        rest = after.trim_start();
+    }
+    tokens
+}
+
+impl Module {
+    fn parse(code: &str) -> Module {
+        let mut module = Module::default();
+        let mut tokens = tokens(code).into_iter().peekable();
+        while let Some(token) = tokens.next() {
+            if token == "use" && tokens.peek() != Some(&"<") {
+                module.parse_use(tokens.by_ref().take_while(|token| *token != ";"));
+            } else if token == "in" && tokens.peek() == Some(&"crate") {
+                // The scope of `pub(in crate::...)` is not a dependency.
+                tokens.find(|token| *token == ")");
+            } else if tokens.peek() == Some(&"::") {
+                let mut path = vec![token.to_owned()];
+                while tokens.next_if_eq(&"::").is_some() {
+                    path.extend(tokens.next().map(str::to_owned));
+                }
+                module.paths.push(path);
+            }
+        }
+        module
+    }
+
+    fn parse_use<'a>(&mut self, tree: impl Iterator<Item = &'a str>) {
+        let (mut path, mut prefix_lengths, mut alias) = (Path::new(), Vec::new(), None);
+        let mut tree = tree.chain([","]);
+        while let Some(token) = tree.next() {
+            match token {
+                "::" => {}
+                "as" => alias = tree.next(),
+                "{" => prefix_lengths.push(path.len()),
+                "," | "}" => {
+                    if path.len() > prefix_lengths.last().copied().unwrap_or(0) {
+                        let name = path.iter().rfind(|segment| *segment != "self").map(String::as_str);
+                        self.imports.insert(alias.take().or(name).unwrap().to_owned(), path.clone());
+                        self.paths.push(path.clone());
+                    }
+                    if token == "}" {
+                        prefix_lengths.pop();
+                    }
+                    path.truncate(prefix_lengths.last().copied().unwrap_or(0));
+                }
+                segment => path.push(segment.to_owned()),
+            }
+        }
+    }
+}
+
+/// The modules of the broker by their path from the crate root.
+struct Modules(BTreeMap<Path, Module>);
+
+impl Modules {
+    /// Takes the code of files, with their paths below `src/broker/`.
+    fn parse<'a>(files: impl IntoIterator<Item = (&'a str, &'a str)>) -> Modules {
+        let modules = files.into_iter().map(|(file, code)| {
+            let segments = file.trim_end_matches(".rs").split('/').filter(|segment| *segment != "mod");
+            (["broker"].into_iter().chain(segments).map(str::to_owned).collect(), Module::parse(code))
+        });
+        Modules(modules.collect())
+    }
+
+    /// The path from the crate root of what `path` means in the module `from`. `None` if it starts at another crate or
+    /// at a local item.
+    fn resolve(&self, from: &[String], path: &[String]) -> Option<Path> {
+        let mut at = from.to_vec();
+        for (index, segment) in path.iter().enumerate() {
+            match segment.as_str() {
+                "crate" => at.clear(),
+                "self" => {}
+                "super" => drop(at.pop()),
+                name => {
+                    let child = [at.as_slice(), std::slice::from_ref(segment)].concat();
+                    let import = self.0.get(&at).and_then(|module| module.imports.get(name));
+                    at = match import {
+                        _ if self.0.contains_key(&child) => child,
+                        Some(target) if target[0] != name => self.resolve(&at, target)?,
+                        _ if index == 0 => return None,
+                        _ => child,
+                    };
+                }
+            }
+        }
+        Some(at)
+    }
+
+    /// Everything that a state file names and must not, as `module names item`.
+    fn violations(&self) -> BTreeSet<String> {
+        let mut violations = BTreeSet::new();
+        for (name, module) in self.0.iter().filter(|(name, _)| is_state(&name[1..])) {
+            for target in module.paths.iter().filter_map(|path| self.resolve(name, path)) {
+                if target.first().is_some_and(|root| root == "broker") && !may_name(&name[1..], &target[1..]) {
+                    violations.insert(format!("{} names {}", name[1..].join("::"), target[1..].join("::")));
+                }
+            }
+        }
+        violations
+    }
+}
+
+fn is_within(path: &[String], modules: &[&str]) -> bool {
+    let path = path.join("::") + "::";
+    modules.iter().any(|module| path.starts_with(&format!("{module}::")))
+}
+
+/// The feature that a module or item belongs to.
+fn feature(path: &[String]) -> Option<&[String]> {
+    path.get(..if is_within(path, &GROUPS) { 2 } else { 1 })
+}
+
+fn is_handler(path: &[String]) -> bool {
+    path.iter().any(|segment| segment == "handler")
+}
+
+fn is_state(module: &[String]) -> bool {
+    !is_handler(module) && (is_within(module, &SHARED) || feature(module).is_some() && !is_within(module, &WIRING))
+}
+
+fn may_name(state: &[String], target: &[String]) -> bool {
+    let is_own = feature(state) == feature(target) && !is_within(target, &WIRING);
+    // A glob import would hide what is named.
+    let is_glob = target.last().is_some_and(|last| last == "*");
+    !is_handler(target) && !is_glob && (is_own || is_within(target, &SHARED) || is_within(target, &INPUT))
+}
+
+#[test]
+fn only_handlers_name_actions_the_core_or_other_features() {
+    let sources = sources("src/broker");
+    let files = sources
+        .iter()
+        .filter(|source| !source.is_test())
+        .map(|source| (source.path.strip_prefix("src/broker").unwrap().to_str().unwrap(), source.code.as_str()));
+    let modules = Modules::parse(files);
+    for listed in [&WIRING[..], &GROUPS, &SHARED, &INPUT].concat() {
+        assert!(modules.0.keys().any(|module| module[1..].join("::") == listed), "there is no module {listed}");
+    }
+    let violations = modules.violations();
+    assert!(violations.is_empty(), "move this code to the feature's handler, or report an effect: {violations:#?}");
+}
+
+#[test]
+fn the_check_sees_every_way_to_name_an_item() {
+    let check = |file: &str, code: &str, expected: &[&str]| {
+        let modules = Modules::parse([
+            ("mod.rs", "pub use self::{engine::{action, core::Core as Broker}, lite::Lite};"),
+            ("engine/mod.rs", ""),
+            ("engine/action.rs", "pub use super::request::RequestId;"),
+            ("lite/mod.rs", ""),
+            (file, code),
+        ]);
+        let violations = modules.violations();
+        let named: Vec<&str> = violations.iter().map(|line| line.split_once(" names ").unwrap().1).collect();
+        assert_eq!(named, expected, "{file}: {code}");
+    };
+    let (action, core, lite) = ("engine::action::Action", "engine::core::Core", "lite::Lite");
+    check("pop/ack.rs", "use crate::broker::engine::action::{Action, RequestId};", &[action]);
+    check("pop/ack.rs", "fn f(_: &super::super::engine::core::Core) {}", &[core]);
+    check("pop/mod.rs", "use super::{offsets::{self, A}, lite::{Lite as L}};", &[lite]);
+    check("pop/ack.rs", "use crate::{store::View, broker::{Broker, Lite, action::Action}};", &[action, core, lite]);
+    check("pop/ack.rs", "use crate::broker as b; fn f(_: b::Lite) {}", &["", lite]);
+    check("pop/ack.rs", "use super::handler::respond; use super::*;", &["pop::*", "pop::handler::respond"]);
+    check("pop/ack.rs", r#"const A: (char, &str) = ('"', "\\"); type L = crate::broker::Lite;"#, &[lite]);
+    check("ha/dledger/log.rs", "use crate::broker::ha::{Leadership, upstream::Upstream};", &["ha::Leadership"]);
+    check("ha/dledger/mod.rs", "use super::replication::Replicas;", &["ha::replication::Replicas"]);
+    check("offsets/mod.rs", "use super::Lite;", &[lite]);
+    check("engine/context.rs", "use super::action::Action;", &[action]);
+    check("pop/ack.rs", "// crate::broker::Lite\npub(in crate::broker) const A: &str = \"crate::broker::Lite\";", &[]);
+    check("pop/ack.rs", "use super::Pops; use crate::broker::metadata::Catalogue; use bytes::Bytes;", &[]);
+    check("pop/handler/mod.rs", "use crate::broker::{Broker, Lite, action::Action};", &[]);
+}
