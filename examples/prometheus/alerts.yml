@@ -1,4 +1,4 @@
-# What somebody should look at. Each rule begins with the trouble and ends with it; "for" leaves out what is over in a moment.
+# Alerting rules for mqcontainer. Each alert resolves when its cause is gone, and "for" suppresses brief spikes.
 groups:
   - name: mqcontainer
     rules:
@@ -6,40 +6,40 @@ groups:
         expr: up{job="mqcontainer"} == 0
         for: 1m
         annotations:
-          summary: "{{ $labels.instance }} does not answer; none of its brokers is watched"
+          summary: "{{ $labels.instance }} cannot be scraped, so its brokers are not monitored"
 
       - alert: BrokerDown
         expr: mqcontainer_broker_up == 0
         for: 1m
         annotations:
-          summary: "{{ $labels.node_id }} {{ $labels.broker_id }} does not do what it is there for; /readyz says why"
+          summary: "{{ $labels.node_id }} {{ $labels.broker_id }} is down; /readyz gives the reason"
 
       - alert: BrokerGone
         expr: max by (cluster, node_id, broker_id) (last_over_time(mqcontainer_broker_up[1d])) unless max by (cluster, node_id, broker_id) (mqcontainer_broker_up)
         for: 2m
         annotations:
-          summary: "{{ $labels.node_id }} {{ $labels.broker_id }} is gone. This ends when it has been away for a day; silence it for a broker that was removed on purpose"
+          summary: "{{ $labels.node_id }} {{ $labels.broker_id }} has disappeared. The alert resolves after a day; silence it if the broker was removed on purpose"
 
       - alert: DiskNearlyFull
         expr: mqcontainer_disk_used_ratio > 0.85
         for: 5m
         annotations:
-          summary: "the disk of {{ $labels.node_id }} {{ $labels.broker_id }} is full to {{ $value | humanizePercentage }}; at 90 % it takes no messages"
+          summary: "The disk of {{ $labels.node_id }} {{ $labels.broker_id }} is {{ $value | humanizePercentage }} full; at 90% the broker rejects messages"
 
       - alert: LagGrowing
         expr: max by (cluster, node_id, consumer_group, topic) (delta(rocketmq_consumer_lag_messages[10m])) >= 0 and max by (cluster, node_id, consumer_group, topic) (rocketmq_consumer_lag_messages) > 1000
         for: 10m
         annotations:
-          summary: "{{ $labels.consumer_group }} is behind in {{ $labels.topic }} and does not catch up"
+          summary: "{{ $labels.consumer_group }} lags on {{ $labels.topic }} and is not catching up"
 
       - alert: ReplicaBehind
         expr: mqcontainer_replicas_in_sync < mqcontainer_replicas_expected
         for: 5m
         annotations:
-          summary: "{{ $labels.node_id }} has fewer copies that keep up than it should; mqcontainer_replica_lag_bytes says which is missing"
+          summary: "{{ $labels.node_id }} has too few in-sync replicas; mqcontainer_replica_lag_bytes shows which one lags"
 
       - alert: SendsFailing
         expr: increase(mqcontainer_sends_refused_total[5m]) > 0
         for: 1m
         annotations:
-          summary: "{{ $labels.node_id }} refuses messages: {{ $labels.reason }}"
+          summary: "{{ $labels.node_id }} is rejecting messages: {{ $labels.reason }}"

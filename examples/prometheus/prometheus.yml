@@ -1,4 +1,4 @@
-# Watches containers: prometheus --config.file=examples/prometheus/prometheus.yml
+# Scrapes mqcontainer. Run it with: prometheus --config.file=examples/prometheus/prometheus.yml
 global:
   scrape_interval: 15s
 
@@ -8,5 +8,5 @@ rule_files:
 scrape_configs:
   - job_name: mqcontainer
     static_configs:
-      # [http] listen of each container.
+      # The `listen` address in the [http] table of each container.
       - targets: ["127.0.0.1:5557"]
